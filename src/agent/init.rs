@@ -4,50 +4,34 @@
 
 use std::fmt;
 use std::fs;
-use std::net::UdpSocket;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::host::{early, memory, watchdog};
+use super::host::early::{self, Starting};
+use super::host::readiness::{DEVICES_WAIT, Obstacle, Readiness};
+use super::host::{memory, watchdog};
+use super::net::cards::Cards;
 use super::operator::consoles::Consoles;
 use super::operator::logger;
 use super::run::{Agent, Setup};
 use super::workload::gate::{self, StaleBoot};
 use crate::api::{Exit, socket};
 use crate::base::NodeId;
-use crate::config::{Address, Cluster, blob};
-use crate::drv::net::neighbours::Claim;
+use crate::config::{Cluster, Node, blob};
 use crate::drv::net::rtnetlink;
-use crate::drv::os::boot::Interface;
 use crate::drv::os::{boot, clock, lock_file, process, program, reset};
-use crate::drv::probe;
-use crate::heuristics::Outcome;
+use crate::drv::sys;
 use crate::ui::options::{AgentCommand, SelfFenceWay};
 
 /// Delay between attempts of PID 1 to start the agent.
 const RETRY: Duration = Duration::from_secs(5);
-/// How long PID 1 waits for disks and network interfaces. After that the agent starts without them and uses them when
-/// they appear.
-const DEVICES_WAIT: Duration = Duration::from_secs(20);
 /// Interval between checks for devices.
 const DEVICES_POLL: Duration = Duration::from_millis(100);
-/// Interval between log lines about missing devices.
-const DEVICES_LOG: Duration = Duration::from_secs(2);
-/// How long to wait for a network link to come up.
-const CARRIER_WAIT: Duration = Duration::from_secs(3);
-/// Number of address conflict probes per round, and the reply timeout. RFC 5227 (1.1) waits for seconds to suit any
-/// kind of network. That would delay every boot, and neighbours reply within a millisecond; NetworkManager also uses
-/// 200 ms in total. Several probes are sent because a switch may drop the first frames from a port.
-const PROBES: u32 = 4;
-const ANSWER_WAIT: Duration = Duration::from_millis(50);
-/// Delay between probe rounds during an address conflict.
-const PROBE_AGAIN: Duration = Duration::from_secs(1);
-/// Rounds without an answer before the address counts as free, about a minute. A clone must not take the address while
-/// the original reboots.
-const FREE_ROUNDS: u32 = 50;
-/// Interval between log lines about an address conflict.
-const TAKEN_LOG: Duration = Duration::from_secs(10);
+/// The same for a wait that may last.
+const LASTING_POLL: Duration = Duration::from_secs(1);
+/// Interval between log lines about one obstacle.
+const OBSTACLE_LOG: Duration = Duration::from_secs(10);
 /// Default watchdog device.
 const WATCHDOG: &str = "/dev/watchdog";
 /// The configuration in an image.
@@ -78,6 +62,8 @@ pub enum CannotStart {
     Lock(std::io::Error),
     /// The agent already ran in this boot.
     Stale(StaleBoot),
+    /// The system has given up the start.
+    Cancelled,
 }
 
 impl fmt::Display for CannotStart {
@@ -93,7 +79,7 @@ impl fmt::Display for CannotStart {
             CannotStart::WhoAmI(seen) => write!(
                 f,
                 "cannot determine the node id: the kernel command line has no quorate.node=N, and no MAC address in \
-                 the configuration matches this machine ({seen}); name the node with --node N"
+                 the configuration matches this machine ({seen}); correct its mac, or name the node with --node N"
             ),
             CannotStart::NoSuchNode(node) => {
                 write!(f, "the configuration has no node {node}; correct quorate.node= or --node")
@@ -109,6 +95,7 @@ impl fmt::Display for CannotStart {
                 write!(f, "cannot lock {}: {why}; it needs root and a writable /run", gate::AGENT_LOCK)
             }
             CannotStart::Stale(why) => write!(f, "{why}; reset the machine before it joins again"),
+            CannotStart::Cancelled => f.write_str("its start was cancelled; `systemctl start quorate` repeats it"),
         }
     }
 }
@@ -118,9 +105,11 @@ impl CannotStart {
     pub fn exit(&self) -> Exit {
         match self {
             CannotStart::Lock(why) if why.kind() == std::io::ErrorKind::PermissionDenied => Exit::Permission,
-            CannotStart::Runtime(_) | CannotStart::Watchdog(_) | CannotStart::Running | CannotStart::Lock(_) => {
-                Exit::Start
-            }
+            CannotStart::Runtime(_)
+            | CannotStart::Watchdog(_)
+            | CannotStart::Running
+            | CannotStart::Lock(_)
+            | CannotStart::Cancelled => Exit::Start,
             CannotStart::Stale(_) => Exit::StaleBoot,
             CannotStart::Read(..) | CannotStart::Blob(..) | CannotStart::WhoAmI(_) | CannotStart::NoSuchNode(_) => {
                 Exit::Config
@@ -136,6 +125,9 @@ pub fn agent(options: &AgentCommand) -> Exit {
     }
     let error = daemon(options);
     eprintln!("quorate agent: {error}");
+    if options.early && !matches!(error, CannotStart::Running) {
+        early::leave_note(options, &error);
+    }
     error.exit()
 }
 
@@ -153,9 +145,10 @@ fn daemon(options: &AgentCommand) -> CannotStart {
     }
     let exits = options.emulate.is_some() || options.self_fence == SelfFenceWay::Exit;
     let way = if exits { reset::Way::Exit(Exit::SelfFence.into()) } else { reset::Way::Reset };
-    let mut consoles = Consoles::none();
+    let (mut consoles, mut starting) = (Consoles::none(), None);
     let started = prepare(way).and_then(|()| {
-        let cluster = read_config(&options.config)?;
+        let mut cluster = read_config(&options.config)?;
+        warn_of_mode(&options.config);
         if let Some(dir) = options.emulate.as_deref().filter(|dir| !Path::new(dir).is_dir()) {
             let why = format!("--emulate {dir}: no such directory; create it, with a file for each disk");
             return Err(CannotStart::Runtime(std::io::Error::other(why)));
@@ -163,12 +156,21 @@ fn daemon(options: &AgentCommand) -> CannotStart {
         // An emulated agent is a machine of its own.
         if options.emulate.is_none() {
             lock_machine()?;
+            sys::survive_hangup();
         }
-        let node = match options.early {
-            true => settle_early(&cluster, options, &mut consoles)?,
-            false => which_node(&cluster, options.node)?,
-        };
         let boot_id = check_boot(options.emulate.is_some())?;
+        // The agent leaves its working directory.
+        let path = std::path::absolute(&options.config).map_err(CannotStart::Runtime)?;
+        starting = options.early.then(|| Starting::detach(options)).transpose().map_err(CannotStart::Runtime)?;
+        let node = if options.early && options.emulate.is_none() {
+            consoles.add_kernel_log();
+            let chosen = options.node.or_else(chosen_node);
+            settle(&mut cluster, &path.to_string_lossy(), chosen, starting.as_mut(), &mut consoles)?
+        } else {
+            which_node(&cluster, options.node, &Cards::read().map_err(CannotStart::Runtime)?)?.id
+        };
+        // Blocks until the kernel's random number generator is seeded, before the watchdog is armed.
+        clock::random_u64();
         match cluster.fencing.watchdog.filter(|_| options.emulate.is_some()) {
             Some(emulated) => watchdog::emulate(emulated.timeout_s).map_err(CannotStart::Runtime)?,
             None => watchdog::arm(options.watchdog.as_deref().unwrap_or(if exits { "none" } else { WATCHDOG })),
@@ -191,12 +193,17 @@ fn daemon(options: &AgentCommand) -> CannotStart {
         } else {
             consoles = Consoles::open(&options.console, name);
         }
-        Agent::start(setup, std::mem::replace(&mut consoles, Consoles::none())).map_err(CannotStart::Runtime)
+        let agent = Agent::start(setup, std::mem::replace(&mut consoles, Consoles::none()));
+        // A unit that was stopped meanwhile would not let the node leave at the shutdown.
+        if starting.as_ref().is_some_and(Starting::is_cancelled) {
+            return Err(CannotStart::Cancelled);
+        }
+        agent.map_err(CannotStart::Runtime)
     });
     match started {
         Ok(agent) => {
-            if options.early {
-                early::detached();
+            if let Some(starting) = starting {
+                starting.finish();
             }
             agent.run()
         }
@@ -204,6 +211,8 @@ fn daemon(options: &AgentCommand) -> CannotStart {
             // No key is registered and the gate is closed, so a normal exit is safe.
             reset::disarm_watchdog();
             logger::to_standard_error();
+            // The next agent must not be started before this process has ended and released the machine.
+            std::mem::forget(starting);
             error
         }
     }
@@ -239,7 +248,7 @@ pub fn first_process() -> ! {
     watchdog::arm(WATCHDOG);
     harden();
     loop {
-        let started = configure(&cmdline, &mut consoles).and_then(|(cluster, node)| {
+        let started = configure(&mut consoles).and_then(|(cluster, node)| {
             let setup =
                 Setup { cluster, node, boot_id, emulate: None, workload: true, socket: socket::path(socket::NAME) };
             watchdog::suit(&setup.cluster).map_err(CannotStart::Watchdog)?;
@@ -259,167 +268,70 @@ pub fn first_process() -> ! {
 }
 
 /// Reads the configuration, determines the node id, adds the addresses, and waits for devices.
-fn configure(cmdline: &str, consoles: &mut Consoles) -> Result<(Box<Cluster>, NodeId), CannotStart> {
+fn configure(consoles: &mut Consoles) -> Result<(Box<Cluster>, NodeId), CannotStart> {
     // The file in the image takes precedence, because it is covered by the image's signature and the file beside it is
     // not.
     let beside = !Path::new(CONFIG_PATH).exists() && Path::new(CREDENTIAL_PATH).exists();
     let path = if beside { CREDENTIAL_PATH } else { CONFIG_PATH };
-    let cluster = read_config(path)?;
-    let node = settle(&cluster, chosen_node(cmdline), consoles)?;
+    let mut cluster = read_config(path)?;
+    warn_of_mode(path);
+    // Loopback always has index 1.
+    let _ = rtnetlink::link_up(1);
+    let node = settle(&mut cluster, path, chosen_node(), None, consoles)?;
     Ok((cluster, node))
 }
 
 /// The node id on the kernel command line.
-fn chosen_node(cmdline: &str) -> Option<NodeId> {
-    boot::cmdline_value(cmdline, "quorate.node").and_then(|id| id.parse().ok()).and_then(NodeId::new)
+fn chosen_node() -> Option<NodeId> {
+    let cmdline = fs::read_to_string("/proc/cmdline").ok()?;
+    NodeId::new(boot::cmdline_value(&cmdline, "quorate.node")?.parse().ok()?)
 }
 
-/// Does the work of [`settle`] for an agent that is not PID 1.
-fn settle_early(cluster: &Cluster, options: &AgentCommand, consoles: &mut Consoles) -> Result<NodeId, CannotStart> {
-    early::detach().map_err(CannotStart::Runtime)?;
-    if options.emulate.is_some() {
-        return which_node(cluster, options.node);
-    }
-    consoles.add_kernel_log();
-    // Blocks until the kernel's random number generator is seeded, before the watchdog is armed and any timeout begins.
-    clock::random_u64();
-    let cmdline = fs::read_to_string("/proc/cmdline").unwrap_or_default();
-    settle(cluster, options.node.or_else(|| chosen_node(&cmdline)), consoles)
-}
-
-/// Determines the node id, adds the addresses, and waits for devices.
-fn settle(cluster: &Cluster, chosen: Option<NodeId>, consoles: &mut Consoles) -> Result<NodeId, CannotStart> {
-    wait_for("network interface", DEVICES_WAIT, consoles, &mut || !boot::interfaces(NET).is_empty());
-    let node = which_node(cluster, chosen)?;
-    log::info!("this is node {node} of cluster {}", cluster.name);
-    give_addresses(cluster, node, consoles);
-    let devices: Vec<&str> = cluster
-        .qdisk
-        .iter()
-        .map(|qdisk| qdisk.device.as_str())
-        .chain(cluster.data.iter().map(|data| data.device.as_str()))
-        // Finding a disk by label requires reading disks, which may hang. The quorum disk's thread does that.
-        .filter(|name| !matches!(boot::DeviceName::of(name), boot::DeviceName::Label(_)))
-        // multipathd may start only after the initramfs, which waits for this agent.
-        .filter(|name| !name.starts_with("/dev/mapper/"))
-        .collect();
-    for name in devices {
-        wait_for(name, DEVICES_WAIT, consoles, &mut || {
-            // Waiting does not help if the name matches several disks. The disk's thread reports that.
-            boot::resolve_device(name).ok().is_none_or(|path| path.is_some_and(|path| path.exists()))
-        });
-    }
-    Ok(node)
-}
-
-const NET: &str = "/sys/class/net";
-
-/// Brings up loopback and adds the node's addresses. The first one goes to the interface with the node's MAC address,
-/// or to the first interface if none is configured; the second one goes to the next interface.
-fn give_addresses(cluster: &Cluster, node: NodeId, consoles: &mut Consoles) {
-    let _ = rtnetlink::link_up(1); // Loopback always has index 1.
-    let interfaces = boot::interfaces(NET);
-    let Some(configured) = cluster.node(node) else { return };
-    let first = interfaces.iter().position(|interface| Some(interface.mac) == configured.mac).unwrap_or(0);
-    let mut places = Vec::new();
-    for (network, address) in configured.addresses.iter().enumerate() {
-        let Some(interface) = interfaces.get(first + network) else {
-            log::error!("no network interface for {}; this machine has only {}", address.ip, interfaces.len());
-            continue;
+/// Waits until the machine is ready for the core, and returns its node. Meanwhile `cluster` follows the file at `path`:
+/// the real root may have a newer one than the initramfs, and an administrator may correct it.
+fn settle(
+    cluster: &mut Box<Cluster>,
+    path: &str,
+    chosen: Option<NodeId>,
+    mut starting: Option<&mut Starting<'_>>,
+    consoles: &mut Consoles,
+) -> Result<NodeId, CannotStart> {
+    let (mut readiness, mut since, mut named) = (Readiness::default(), Instant::now(), None);
+    let mut logged: Option<(Instant, Obstacle)> = None;
+    loop {
+        let (cards, overdue) = (Cards::read().map_err(CannotStart::Runtime)?, since.elapsed() >= DEVICES_WAIT);
+        let ready = match which_node(cluster, chosen, &cards) {
+            Ok(node) => {
+                if named.replace(node.id) != Some(node.id) {
+                    log::info!("this is node {} of cluster {}", node.id, cluster.name);
+                }
+                readiness.check(cluster, node, &cards, since.elapsed()).map(|()| node.id)
+            }
+            Err(CannotStart::WhoAmI(_)) if !overdue => Err(Obstacle::Identity),
+            Err(error) => return Err(error),
         };
-        match rtnetlink::link_up(interface.index) {
-            Ok(()) => places.push((interface, address)),
-            Err(error) => log::error!("{}: cannot bring up the interface for {}: {error}", interface.name, address.ip),
-        }
-    }
-    let claims = claim(&places, &interfaces, consoles);
-    for (interface, address) in places {
-        match rtnetlink::add_address(interface.index, address.ip, address.prefix) {
-            Ok(()) => log::info!("{}: added address {}/{}", interface.name, address.ip, address.prefix),
-            Err(error) => {
-                log::error!("{}: cannot add address {}/{}: {error}", interface.name, address.ip, address.prefix)
+        let mut wait = || pause(DEVICES_POLL, consoles);
+        match ready {
+            _ if starting.as_ref().is_some_and(|starting| starting.is_cancelled()) => {
+                return Err(CannotStart::Cancelled);
+            }
+            Ok(node) => return Ok(node),
+            Err(Obstacle::Carrier) => wait(),
+            Err(why) if starting.as_mut().is_some_and(|starting| starting.yield_to_system(&why, &mut wait)) => {
+                since = Instant::now();
+            }
+            Err(why) => {
+                let lasts = overdue || matches!(why, Obstacle::Taken(_));
+                if logged.as_ref().is_none_or(|(at, last)| *last != why || at.elapsed() >= OBSTACLE_LOG) {
+                    log::log!(if lasts { log::Level::Error } else { log::Level::Info }, "{why}");
+                    starting.iter().for_each(|starting| starting.report(&why));
+                    logged = Some((Instant::now(), why));
+                }
+                pause(if lasts { LASTING_POLL } else { DEVICES_POLL }, consoles);
             }
         }
+        *cluster = read_config(path)?;
     }
-    claims.iter().for_each(Claim::announce);
-}
-
-/// Waits until no other machine has any of the addresses. This machine may be a clone of a running one. Its first frame
-/// would redirect the traffic for the original, which would then be evicted.
-fn claim(places: &[(&Interface, &Address)], interfaces: &[Interface], consoles: &mut Consoles) -> Vec<Claim> {
-    let mut claims = Vec::new();
-    for (interface, address) in places {
-        // The address was already added, by our parent process or by an earlier attempt.
-        if UdpSocket::bind((address.ip, 0)).is_ok() {
-            continue;
-        }
-        match Claim::new(interface, address.ip) {
-            Ok(claim) => claims.push(claim),
-            Err(error) => {
-                log::warn!(
-                    "{}: cannot check whether another machine uses {}: {error}; adding it anyway",
-                    interface.name,
-                    address.ip
-                );
-            }
-        }
-    }
-    for Claim { interface, .. } in &claims {
-        let carrier = &mut || probe::link(Path::new(NET), &interface.name) == Outcome::Good;
-        wait_for(&format!("the network link of {}", interface.name), CARRIER_WAIT, consoles, carrier);
-    }
-    let mut rounds = u32::from(!claims.is_empty());
-    let mut log_at = Instant::now();
-    while rounds > 0 {
-        rounds -= 1;
-        if let Some((Claim { interface, ip, .. }, mac)) = find_owner(&claims, interfaces) {
-            rounds = FREE_ROUNDS;
-            if Instant::now() >= log_at {
-                log_at = Instant::now() + TAKEN_LOG;
-                let clone = if mac == interface.mac { ", the same as here" } else { "" };
-                log::error!(
-                    "{}: another machine (MAC {}{clone}) already uses {ip}. If one is a copy of the other, switch it \
-                     off or give it another address. This machine adds {ip} after a minute with no reply",
-                    interface.name,
-                    mac_text(mac)
-                );
-            }
-        }
-        if rounds > 0 {
-            pause(PROBE_AGAIN, consoles);
-        }
-    }
-    claims
-}
-
-/// Probes all addresses at once. Returns the first one in use by another machine, and that machine's MAC address.
-fn find_owner<'a>(claims: &'a [Claim], interfaces: &[Interface]) -> Option<(&'a Claim, [u8; 6])> {
-    (0..PROBES).find_map(|_| {
-        claims.iter().for_each(Claim::ask);
-        std::thread::sleep(ANSWER_WAIT);
-        claims.iter().find_map(|claim| Some((claim, claim.owner(interfaces)?)))
-    })
-}
-
-/// Waits up to `limit` for a condition, logging what it is waiting for.
-fn wait_for(what: &str, limit: Duration, consoles: &mut Consoles, there: &mut dyn FnMut() -> bool) {
-    let started = Instant::now();
-    let mut log_at = DEVICES_LOG;
-    while !there() {
-        let waited = started.elapsed();
-        if waited >= limit {
-            log::warn!("{what} not found after {} s; continuing without it", limit.as_secs());
-            break;
-        }
-        if waited >= log_at {
-            log_at += DEVICES_LOG;
-            log::info!("waiting for {what}");
-        }
-        flush(consoles);
-        feed();
-        std::thread::sleep(DEVICES_POLL);
-    }
-    flush(consoles);
 }
 
 fn prepare(way: reset::Way) -> Result<(), CannotStart> {
@@ -433,23 +345,20 @@ fn prepare(way: reset::Way) -> Result<(), CannotStart> {
 
 fn read_config(path: &str) -> Result<Box<Cluster>, CannotStart> {
     let bytes = fs::read(Path::new(path)).map_err(|why| CannotStart::Read(path.into(), why))?;
-    if fs::metadata(path).is_ok_and(|file| file.permissions().mode() & 0o077 != 0) {
-        log::warn!("{path} contains the cluster key and is accessible to other users; run chmod 600 {path}");
-    }
     blob::decode(&bytes).map(Box::new).map_err(|why| CannotStart::Blob(path.into(), why))
 }
 
-fn which_node(cluster: &Cluster, chosen: Option<NodeId>) -> Result<NodeId, CannotStart> {
-    if let Some(node) = chosen {
-        return cluster.node(node).map(|node| node.id).ok_or(CannotStart::NoSuchNode(node));
+fn warn_of_mode(path: &str) {
+    if fs::metadata(path).is_ok_and(|file| file.permissions().mode() & 0o077 != 0) {
+        log::warn!("{path} contains the cluster key and is accessible to other users; run chmod 600 {path}");
     }
-    let interfaces = boot::interfaces(NET);
-    let known = interfaces.iter().find_map(|interface| cluster.node_by_mac(interface.mac));
-    known.map(|node| node.id).ok_or_else(|| {
-        let seen: Vec<String> =
-            interfaces.iter().map(|interface| format!("{} {}", interface.name, mac_text(interface.mac))).collect();
-        CannotStart::WhoAmI(seen.join(", "))
-    })
+}
+
+fn which_node<'a>(cluster: &'a Cluster, chosen: Option<NodeId>, cards: &Cards) -> Result<&'a Node, CannotStart> {
+    match chosen {
+        Some(node) => cluster.node(node).ok_or(CannotStart::NoSuchNode(node)),
+        None => cards.node(cluster).ok_or_else(|| CannotStart::WhoAmI(cards.describe())),
+    }
 }
 
 fn node_name(cluster: &Cluster, node: NodeId) -> &str {
@@ -462,10 +371,6 @@ fn write_pid(path: Option<&str>) -> Result<(), CannotStart> {
             .map_err(|error| CannotStart::Runtime(std::io::Error::new(error.kind(), format!("{path}: {error}")))),
         None => Ok(()),
     }
-}
-
-fn mac_text(mac: [u8; 6]) -> String {
-    mac.map(|byte| format!("{byte:02x}")).join(":")
 }
 
 /// Makes this process the only agent of the machine until it ends. Nothing of the machine may be changed before that.

@@ -5,6 +5,7 @@
 //! The agent runs from the initramfs until the next boot, so after each upgrade new commands talk to an old agent.
 //! Therefore members are never renamed, one that is added has a `#[serde(default)]`, and unknown ones are ignored.
 
+pub mod absence;
 mod client;
 mod exit;
 pub mod reply;

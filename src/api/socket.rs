@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketAddrUnix, SocketFlags, SocketType, sockopt};
 
+use super::absence;
 use super::exit::{Exit, Failure};
 
 /// Default name of the socket, and the first word of every answer.
@@ -87,15 +88,7 @@ pub(super) fn exchange(socket: Option<&str>, request: &str, deadline: Duration) 
                     format!("several agents are running; choose one: --socket {}", names.join("|")),
                 ));
             }
-            let only = names.pop();
-            path(
-                &only.ok_or((
-                    Exit::NoAgent,
-                    "no agent is running on this machine. A node that has left joins again with its next boot; \
-                     `journalctl -t quorate` shows why an agent has ended; `quorate setup` makes a new cluster"
-                        .into(),
-                ))?,
-            )
+            path(&names.pop().ok_or_else(|| (Exit::NoAgent, absence::reason(&path(NAME))))?)
         }
     };
     let failed = |error: Errno| match error {

@@ -7,6 +7,7 @@ pub mod ids;
 pub mod key;
 pub mod limits;
 pub mod lockspace;
+pub mod mac;
 pub mod nearest;
 pub mod nodeset;
 pub mod plock;

@@ -1,17 +1,22 @@
 //! Tasks that need a process of their own: mounting, running the workload's program, and operations on resources.
 
+use std::fmt::Display;
 use std::io::{self, Write};
 
 use argh::{ArgsInfo, FromArgs};
 
 use super::disk::check_disk::initiator;
 use super::disk::pr;
+use super::setup;
 use super::term::finish;
 use crate::api::report::{Nodes, Services};
 use crate::api::{Client, Exit, Failure};
+use crate::config::blob;
+use crate::config::service::Kind;
 use crate::drv::mount::{self, Report, Wanted};
 use crate::drv::os::{clock, process, program};
 use crate::resource;
+use crate::resource::unit::{self, Unit};
 use crate::ui::query::SocketQuery;
 
 /// Run a task that may hang, on behalf of another command (the agent, `mount` and `umount` start this).
@@ -24,8 +29,8 @@ pub struct ChildCommand {
     /// task: `mount` DEVICE DIRECTORY TYPE OPTIONS or `umount` DIRECTORY, which report progress in binary on standard
     /// output; `run` PROGRAM ARGUMENT...; `resource`, which gets an operation from the agent; `on-data-disks` DEVICE,
     /// which succeeds if fencing covers the device; `has-no-keys` DEVICE, which exits with 1 if the disk has
-    /// registrations; `names` nodes or services, for the shells' completion; or `initiator`, which gets its commands
-    /// from `check-disk`
+    /// registrations; `names` nodes or services, for the shells' completion; `guard-units` CONFIG DIRECTORY, for
+    /// systemd's generator; or `initiator` and `ports`, which get their commands from `check-disk` and `setup`
     #[argh(positional, greedy)]
     pub args: Vec<String>,
 }
@@ -53,6 +58,8 @@ impl ChildCommand {
             }
             ["on-data-disks", device] => return finish("quorate", on_data_disks(device)),
             ["names", kind] => return finish("quorate", names(kind)),
+            ["guard-units", file, units] => return finish("quorate", guard_units(file, units)),
+            ["ports", ref arguments @ ..] => return setup::serve_ports(arguments),
             ["has-no-keys", device] => return pr::has_no_keys(device.as_ref()),
             ["initiator", ref arguments @ ..] => return initiator::serve(arguments),
             ["resource"] if resource::serve() => return Exit::Ok,
@@ -68,6 +75,22 @@ fn on_data_disks(device: &str) -> Result<Exit, Failure> {
     let names: Vec<String> = Client::new(None).query(SocketQuery::DataDisks)?.into_value()?;
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     Ok(if resource::is_on_data_disks(device.as_ref(), &names) { Exit::Ok } else { Exit::No })
+}
+
+/// Keeps the units of services from starting at a boot whose agent comes late, or not at all (rule V4).
+fn guard_units(file: &str, units: &str) -> Result<Exit, Failure> {
+    if unit::agent_guards() {
+        return Ok(Exit::Ok);
+    }
+    let unguarded = |why: &dyn Display| (Exit::Config, format!("cannot guard the units of {file}: {why}"));
+    let bytes = std::fs::read(file).map_err(|why| unguarded(&why))?;
+    let cluster = blob::decode(&bytes).map_err(|why| unguarded(&why))?;
+    for resource in cluster.services.iter().flat_map(|service| service.resources) {
+        if let Kind::Unit(name) = &resource.kind {
+            Unit(name).guard_in(units).map_err(|why| unguarded(&why))?;
+        }
+    }
+    Ok(Exit::Ok)
 }
 
 fn names(kind: &str) -> Result<Exit, Failure> {

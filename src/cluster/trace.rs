@@ -91,6 +91,8 @@ pub enum Trace {
     CannotFence,
     /// The quorum disk works.
     QdiskUp,
+    /// The quorum disk shares its LUN with the data, and takes no slot before this node has joined and registered.
+    QdiskAwaitsKey,
     /// An operation on the quorum disk has failed.
     QdiskLost(DiskError),
     /// The header of the quorum disk is not that of this cluster.

@@ -49,7 +49,14 @@ impl Loopback<'_> {
             let address = Address { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), port, prefix: 8 };
             let mut addresses = Vec::new();
             let _ = addresses.push(address);
-            let _ = nodes.push(Node { id, name, votes: defaults::NODE_VOTES, addresses, mac: None });
+            let _ = nodes.push(Node {
+                id,
+                name,
+                votes: defaults::NODE_VOTES,
+                addresses,
+                mac: None,
+                interfaces: Vec::new(),
+            });
         }
         let votes = defaults::qdisk_votes(nodes.iter().map(|node: &Node| node.votes));
         let qdisk = match self.qdisk {

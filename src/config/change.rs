@@ -9,7 +9,7 @@ use crate::base::NodeId;
 const REBOOT: &str = "build new images and boot all nodes from them";
 
 /// Checks whether node `me` of a cluster that runs `before` can change to `after` without a reboot. Mounts, workload,
-/// hooks, `[console]` and MAC addresses take effect at a node's next boot and are no reason to refuse.
+/// hooks, `[console]`, `mac` and `interfaces` take effect at a node's next boot and are no reason to refuse.
 ///
 /// When the change is agreed, the core also checks that a removed node is no longer a member and has no key on a data
 /// disk.

@@ -11,7 +11,8 @@ use super::{
     Address, Cluster, Fencing, Node, TIMING, Timing, console, heuristic, hook, is_unicast, mount, service, show,
     watchdog,
 };
-use crate::base::limits::{DATA_DISKS_MAX, NODES_MAX};
+use crate::base::limits::{DATA_DISKS_MAX, INTERFACE_BYTES_MAX, NODES_MAX};
+use crate::base::mac;
 
 /// The key in the project's example files. It is public, so it protects nothing.
 pub const EXAMPLE_KEY: [u8; 32] = *b"lab-key-not-for-production-use!!";
@@ -135,6 +136,7 @@ fn nodes(cluster: &Cluster, report: &mut dyn Report) {
             );
         }
         node_addresses(at, node, report);
+        node_interfaces(at, node, report);
         // If the first node is the odd one, a single refusal is enough.
         let previous = &nodes[index.saturating_sub(1)];
         if report.trusts(&"node[1].addresses")
@@ -210,6 +212,27 @@ fn same_networks(at: usize, node: &Node, first: &Node) -> Result<(), CheckError>
         }
     }
     Ok(())
+}
+
+fn node_interfaces(at: usize, node: &Node, report: &mut dyn Report) {
+    let (cards, addresses) = (node.interfaces.len(), node.addresses.len());
+    if cards > 0 && cards != addresses && report.trusts(&format_args!("node[{at}].addresses")) {
+        report.note(refuse!(
+            "node[{at}].interfaces";
+            "this list has {cards}, but addresses has {addresses}";
+            "write one for each address, and \"\" where the system sets it"
+        ));
+    }
+    for (which, card) in (1..).zip(&node.interfaces) {
+        let is_name = card.len() <= INTERFACE_BYTES_MAX && bad_name(card).is_none();
+        if !(card.is_empty() || is_name || mac::parse(card).is_some()) {
+            report.note(refuse!(
+                "node[{at}].interfaces[{which}]";
+                "{card:?} is neither the name nor the MAC address of a network interface";
+                "write one that `ip link` shows, e.g. \"eth1\""
+            ));
+        }
+    }
 }
 
 fn node_addresses(at: usize, node: &Node, report: &mut dyn Report) {

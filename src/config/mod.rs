@@ -48,7 +48,7 @@ pub struct Address {
     pub ip: IpAddr,
     /// UDP port.
     pub port: u16,
-    /// Prefix length, for an agent that configures the interface itself (PID 1 in an image).
+    /// Prefix length, for an agent that configures the interface itself.
     pub prefix: u8,
 }
 
@@ -73,6 +73,13 @@ impl Demand {
             Demand::Required => "required",
             Demand::Preferred => "preferred",
         }
+    }
+}
+
+impl Node {
+    /// The name or MAC address of the card that the agent owns in the network with this index.
+    pub fn own_card(&self, network: usize) -> Option<&str> {
+        self.interfaces.get(network).map(|card| card.as_str()).filter(|card| !card.is_empty())
     }
 }
 

@@ -28,7 +28,7 @@ use super::program::CommandLine;
 use super::refusal::{CheckError, Report, refuse};
 use super::{Address, Cluster, Demand, Login, Watchdog, Workload, check, program, show};
 use crate::base::limits::{COMMAND_BYTES_MAX, NODES_MAX};
-use crate::base::{ClusterId, NodeId};
+use crate::base::{ClusterId, NodeId, mac};
 use entries::Entries;
 use findings::Findings;
 use names::Value;
@@ -324,21 +324,11 @@ impl Read for [u8; 32] {
     }
 }
 
-/// Reads six pairs of hex digits, separated by colons, or by dashes as Hyper-V shows them.
+/// A MAC address.
 impl Read for [u8; 6] {
     fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
         let Some(written) = at.text() else { return Ok(None) };
-        let mac = || {
-            let mut mac = [0; 6];
-            let mut pairs = written.split([':', '-']);
-            for byte in &mut mac {
-                let pair =
-                    pairs.next().filter(|pair| pair.len() == 2 && pair.bytes().all(|b| b.is_ascii_hexdigit()))?;
-                *byte = u8::from_str_radix(pair, 16).ok()?;
-            }
-            if pairs.next().is_some() { None } else { Some(mac) }
-        };
-        match mac() {
+        match mac::parse(written) {
             Some(mac) => Ok(Some(mac)),
             None => {
                 let path = &at.path;

@@ -11,7 +11,7 @@ use super::keys::{Key, Setting};
 use super::program::CommandLine;
 use super::service::{Kind, Services};
 use super::{Address, Cluster, Demand, Login, Timing, Watchdog, Workload};
-use crate::base::{ClusterId, NodeId, ServiceSet};
+use crate::base::{ClusterId, NodeId, ServiceSet, mac};
 
 /// Shown in place of a key or a password.
 pub const KEY_SET: &str = "(set)";
@@ -204,7 +204,7 @@ show_as! {
     bool: |flag: &bool| *flag;
     // A key of the cluster or of the quorum disk.
     [u8; 32]: |_| Text(KEY_SET);
-    [u8; 6]: |mac: &[u8; 6]| Mac(*mac);
+    [u8; 6]: |address: &[u8; 6]| Quoted(mac::text(*address));
     Demand: |demand: &Demand| Text(demand.as_str());
     Kinds: |kinds: &Kinds| { let kinds = *kinds; List(move || kinds.iter().map(|kind| Text(kind.as_str()))) };
 }
@@ -238,6 +238,12 @@ impl<const N: usize> Show for Vec<Address, N> {
     fn show(&self, key: &'static Key, out: &mut Lines<'_>) -> fmt::Result {
         let usual = out.cluster.map_or(0, |cluster| cluster.port);
         out.line(key, &List(|| self.iter().map(|address| Quoted(With(address, usual)))))
+    }
+}
+
+impl<const BYTES: usize, const N: usize> Show for Vec<String<BYTES>, N> {
+    fn show(&self, key: &'static Key, out: &mut Lines<'_>) -> fmt::Result {
+        if self.is_empty() { Ok(()) } else { out.line(key, &List(|| self.iter().map(|word| Text(word)))) }
     }
 }
 
@@ -386,16 +392,5 @@ impl Display for With<'_> {
             true => write!(f, "{ip}/{prefix}"),
             false => write!(f, "{}/{prefix}", core::net::SocketAddr::new(*ip, *port)),
         }
-    }
-}
-
-struct Mac([u8; 6]);
-
-impl Display for Mac {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, byte) in self.0.iter().enumerate() {
-            write!(f, "{}{byte:02x}", if index > 0 { ':' } else { '"' })?;
-        }
-        f.write_char('"')
     }
 }

@@ -14,7 +14,7 @@ use crate::base::limits::{
     DATA_DISKS_MAX, HEURISTICS_MAX, HOOKS_MAX, LABEL_BYTES_MAX, MOUNTS_MAX, NAME_BYTES_MAX, NETWORKS_MAX, NODES_MAX,
     PATH_BYTES_MAX, RESOURCES_MAX,
 };
-use crate::base::{ClusterId, NodeId, ServiceSet};
+use crate::base::{ClusterId, NodeId, ServiceSet, mac};
 
 table! {
     /// A checked cluster configuration: read from TOML, carried as a postcard blob, and checked again by the agent.
@@ -71,8 +71,12 @@ table! {
         /// `ip:port/prefix`. IPv6 with a port needs brackets. Without a prefix it is 24, or 64 with IPv6; for loopback
         /// addresses 8 or 128.
         addresses: Vec<Address, NETWORKS_MAX>;
-        /// MAC address of the network interface on the first network, which tells a machine which node it is.
+        /// MAC address of one of the machine's cards, which tells it which node it is. Below a bond, the card's
+        /// permanent address.
         mac: Option<[u8; 6]>;
+        /// For each address, the name or MAC address of a card that belongs to the agent alone, or `""`. The agent sets
+        /// the address on that card. All other addresses are set by the system.
+        interfaces: Vec<String<{ mac::TEXT_BYTES }>, NETWORKS_MAX>;
     }
 }
 

@@ -23,7 +23,7 @@ mod signals;
 #[cfg(all(panic = "abort", target_feature = "crt-static"))]
 mod unwind;
 
-pub use signals::end_signals;
+pub use signals::{end_signals, survive_hangup};
 
 /// `SG_IO` (include/scsi/sg.h) sends one SCSI command and waits for it. The number predates `_IOWR`.
 const SG_IO: u32 = 0x2285;

@@ -9,8 +9,7 @@ use super::endpoint::Endpoint;
 use crate::base::service::{Fault, Outcome};
 use crate::config::service::in_network;
 use crate::drv::net::neighbours::Claim;
-use crate::drv::net::rtnetlink::{self, Assigned};
-use crate::drv::os::boot::Interface;
+use crate::drv::net::rtnetlink::{self, Assigned, Interface};
 
 /// Pauses between the announcements of a series. Frames get lost, and a neighbour may ignore one that closely follows
 /// the old owner's. The first pause is also the shortest time between any two.

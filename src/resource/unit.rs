@@ -21,6 +21,16 @@ pub fn has_systemd() -> bool {
     Path::new(BOOTED).exists()
 }
 
+/// Records that an agent has written its drop-ins. Its configuration may be newer than the file.
+pub fn take_over_guards() -> io::Result<()> {
+    fs::create_dir_all(OWNED)
+}
+
+/// True after [`take_over_guards`]. Until then the package's generator guards the units.
+pub fn agent_guards() -> bool {
+    Path::new(OWNED).exists()
+}
+
 /// A unit, by its full name.
 pub struct Unit<'a>(pub &'a str);
 
@@ -57,7 +67,12 @@ impl Properties {
 impl Unit<'_> {
     /// Writes the drop-in. It also makes systemd leave the unit to the agent at shutdown.
     pub fn guard(&self) -> io::Result<()> {
-        let dir = format!("{DROP_INS}/{}.d", self.0);
+        self.guard_in(DROP_INS)
+    }
+
+    /// Writes the drop-in below this directory of systemd's search path.
+    pub fn guard_in(&self, units: &str) -> io::Result<()> {
+        let dir = format!("{units}/{}.d", self.0);
         fs::create_dir_all(&dir)?;
         let text = format!(
             "# This unit is part of a service of the cluster: see `quorate services`.\n\

@@ -38,9 +38,12 @@ pub struct AgentCommand {
     #[argh(switch)]
     pub no_workload: bool,
     /// for an initramfs and for units: find this machine's agent, or start one that survives the switch to the real
-    /// root; it gives the network interface its addresses, logs to the kernel log, and implies --no-workload
+    /// root; it waits for the node's addresses and disks, logs to the kernel log, and implies --no-workload
     #[argh(switch)]
     pub early: bool,
+    /// with --early: if an address or a disk is missing, return, and let the agent wait for a call without this option
+    #[argh(switch)]
+    pub initramfs: bool,
     /// exit with the process that started the agent (for test harnesses)
     #[argh(switch)]
     pub die_with_parent: bool,

@@ -71,6 +71,8 @@ pub struct AgentInfo<'a> {
     pub emulated: bool,
     /// The agent is PID 1, so no other program shuts the machine down.
     pub is_init: bool,
+    /// SELinux runs the agent in the domain `kernel_t`.
+    pub in_kernel_domain: bool,
 }
 
 /// A lasting reason why frames of a node are refused.

@@ -73,9 +73,9 @@ pub fn ensure_for_resources() -> Result<()> {
     ensure(FOR_RESOURCES)
 }
 
-/// Ensures that Debian packages can be checked.
+/// Ensures that our packages can be checked.
 pub fn ensure_for_packages() -> Result<()> {
-    ensure(&[need("/usr/bin/lintian", "lintian")])
+    ensure(&[need("/usr/bin/lintian", "lintian"), need("/usr/bin/rpmlint", "rpmlint")])
 }
 
 /// Ensures that the Cockpit page can be tested, which requires root.

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use argh::FromArgs;
-use xtask::package::{deb, manual};
+use xtask::package::{deb, manual, rpm};
 use xtask::tools::{explore, fuzz, lab, model, mutate, page, sim};
 use xtask::{build, image, process, test};
 
@@ -28,6 +28,7 @@ enum Command {
     Model(model::Model),
     Mutate(mutate::Mutate),
     Page(page::Page),
+    Rpm(rpm::Rpm),
     Sim(sim::Sim),
     Test(test::Test),
     Vm(lab::Vm),
@@ -46,6 +47,7 @@ fn main() -> ExitCode {
         Command::Model(model) => model.run(),
         Command::Mutate(mutate) => mutate.run(),
         Command::Page(page) => page.run(),
+        Command::Rpm(rpm) => rpm.run(),
         Command::Sim(sim) => sim.run(),
         Command::Test(test) => test.run(),
         Command::Vm(vm) => vm.run(),

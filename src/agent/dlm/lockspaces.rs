@@ -25,7 +25,7 @@ use crate::drv::dlm::files::{Files, System};
 use crate::drv::dlm::plock::{Info, Plocks};
 use crate::drv::dlm::uevent::{Uevent, Uevents};
 use crate::drv::dlm::{self, Dlm, OpenError, SEEN_MAX, Seen, Setup, Withdrawals};
-use crate::drv::os::{clock, process};
+use crate::drv::os::{clock, process, root};
 use crate::ui::AgentEvent;
 
 mod coverage;
@@ -374,7 +374,10 @@ fn scan(
 ) {
     let mut seen = heapless::Vec::<Seen, SEEN_MAX>::new();
     if let Err(error) = dlm::scan(files, &mut |lockspace| _ = seen.push(lockspace)) {
-        log::error!("{error}");
+        // The initramfs moves /sys to the real root, and the agent follows it a moment later.
+        if !root::is_being_left() {
+            log::error!("{error}");
+        }
         return;
     }
     // A refused lockspace never gets into the table, so the core does not hear of it.

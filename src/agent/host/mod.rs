@@ -2,6 +2,7 @@
 
 pub(crate) mod early;
 pub mod memory;
+pub(super) mod readiness;
 pub(super) mod sleep;
 pub(super) mod system;
 pub(super) mod watchdog;

@@ -1,4 +1,5 @@
 //! Frames to and from the other nodes.
 
+pub(crate) mod cards;
 pub(crate) mod mismatches;
 pub(crate) mod peers;

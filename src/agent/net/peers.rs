@@ -7,7 +7,7 @@ use crate::base::limits::{FRAME_BYTES_MAX, NETWORKS_MAX, NODES_MAX};
 use crate::base::{ClusterId, ConfigStamp, Incarnation, NodeId, NodeSet, Nonce};
 use crate::cluster::Settings;
 use crate::config::Cluster;
-use crate::drv::net::udp::Socket;
+use crate::drv::net::udp::{self, Socket};
 use crate::drv::os::clock;
 use crate::wire::{Drops, Envelope, Key, Keys, Message, Opened, Sequences, Ungreeted, Verifier, seal, sender};
 
@@ -51,11 +51,14 @@ impl std::fmt::Display for CannotBind {
 }
 
 impl Peers {
-    /// Binds a socket for each address of this node.
+    /// Binds a socket for each address of this node. The machine must have one of them. The other may come later,
+    /// since network managers set no address on a card without a link.
     pub fn bind(cluster: &Cluster, me: NodeId, nonce: Nonce) -> Result<Peers, CannotBind> {
         let mut sockets = heapless::Vec::new();
-        for address in cluster.node(me).into_iter().flat_map(|node| &node.addresses) {
-            let socket = Socket::bind(address.ip, address.port)
+        let own = || cluster.node(me).into_iter().flat_map(|node| &node.addresses);
+        let has_one = own().any(|address| udp::is_local(address.ip));
+        for address in own() {
+            let socket = Socket::bind(address.ip, address.port, has_one)
                 .map_err(|why| CannotBind { address: SocketAddr::new(address.ip, address.port), why })?;
             // Cannot overflow: same capacity as the address list.
             let _ = sockets.push(socket);

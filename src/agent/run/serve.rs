@@ -94,6 +94,7 @@ impl Agent {
                 refused_config: refused.as_ref().map(|(config, why)| (*config, why.as_str())),
                 emulated,
                 is_init: process::is_init(),
+                in_kernel_domain: process::is_in_kernel_domain(),
             };
             use_snapshot(&Snapshot { status: &status, agent: &agent, traces: event_log.ring() });
         };

@@ -180,6 +180,8 @@ fn guard_units(before: &Services, now: &Services) {
             }
         }
     }
+    // Otherwise the generator goes on guarding the units of the file, which is safe.
+    let _ = unit::take_over_guards();
     if changed && unit::has_systemd() {
         let mut reload = gate::this_binary("child");
         // The loop reaps it like an orphan.

@@ -205,7 +205,9 @@ impl Map {
             let news = if thread.gone { Some("is gone") } else { self.paths.path(index).and_then(describe) };
             if let Some(news) = news.filter(|news| *news != thread.reported) {
                 thread.reported = news;
-                log::warn!("data disk {disk}: path {} {news}", thread.name.node().display());
+                let is_fault = thread.gone || self.paths.path(index).is_some_and(has_failed);
+                let level = if is_fault { log::Level::Warn } else { log::Level::Info };
+                log::log!(level, "data disk {disk}: path {} {news}", thread.name.node().display());
             }
             if thread.gone && !thread.busy {
                 *slot = None;
@@ -222,6 +224,10 @@ fn is_second_session(logins: &mut Vec<(String, String)>, login: (String, String)
     }
     logins.push(login);
     false
+}
+
+fn has_failed(path: &Path) -> bool {
+    path.failed || path.register_is_lost()
 }
 
 fn describe(path: &Path) -> Option<&'static str> {

@@ -6,6 +6,7 @@ use super::source::{SOURCE, Source};
 use super::step::Plan;
 use super::survey::{Survey, network};
 use crate::api::report::ConfigStatus;
+use crate::base::mac;
 use crate::cluster::Settings;
 use crate::config::device::lun_of;
 use crate::config::{Cluster, Node};
@@ -20,7 +21,7 @@ pub(super) fn node_of<'a>(cluster: &'a Cluster, machine: &Survey) -> Option<&'a 
 }
 
 fn has_mac(machine: &Survey, node: &Node) -> bool {
-    node.mac.is_some_and(|mac| machine.has(&format!("mac {}", mac.map(|byte| format!("{byte:02x}")).join(":"))))
+    node.mac.is_some_and(|mac| machine.has(&format!("mac {}", mac::text(mac))))
 }
 
 /// The choices that the file has made. The command line may repeat them, and may add a GFS2.
@@ -39,15 +40,21 @@ pub(super) fn choices(
     let choices = Choices {
         name: cluster.name.as_str().into(),
         network: network(first.ip, first.prefix),
+        second_network: cluster.nodes[0].addresses.get(1).map(|second| network(second.ip, second.prefix)),
         data: cluster.data.iter().map(|disk| disk.device.as_str().into()).collect(),
         qdisk: cluster.qdisk.as_ref().map(|qdisk| qdisk.device.as_str().into()),
         named_partitions: true,
         gfs2: note("gfs2"),
         service: note("service"),
+        group: note("group"),
+        is_xfs: source.note("file system") == Some("xfs"),
+        address: options.address.clone().filter(|given| source.0.contains(given)),
     };
     for (option, given, chosen) in [
         ("--name", &options.name, Some(&choices.name)),
         ("--network", &options.network, Some(&choices.network)),
+        ("--second-network", &options.second_network, choices.second_network.as_ref()),
+        ("--address", &options.address, choices.address.as_ref()),
         ("--data", &options.data, choices.data.first()),
         ("--qdisk", &options.qdisk, choices.qdisk.as_ref()),
         ("--gfs2", &options.gfs2, choices.gfs2.as_ref()),
@@ -84,7 +91,7 @@ pub(super) fn nodes(
         }
         let ip = node.addresses[0].ip;
         match machine.address(ip) {
-            // The agent sets the address itself; and one that runs without a configured MAC address was told its node.
+            // An agent that runs without a configured MAC address was told its node.
             _ if has_mac(machine, node) || (node.mac.is_none() && machine.has("agent")) => {}
             Some(address) if node.name == name => {
                 plan.warn(format!(

@@ -5,6 +5,7 @@ use super::propose::Choices;
 use super::source::SOURCE;
 use super::step::Plan;
 use super::survey::{Address, Survey, is_plain, names};
+use super::system::leaves_watchdog;
 use crate::cli::remote::quote;
 use crate::config::Cluster;
 
@@ -54,11 +55,12 @@ pub(super) fn systems(options: &SetupCommand, machines: &[Survey], plan: &mut Pl
         if let [rival, ..] = *machine.all("rival") {
             plan.refuse(format!(
                 "{rival} runs on {name}, and a machine can have only one cluster manager. Take it out of that cluster, \
-                 and run `apt remove corosync dlm-controld sbd` there."
+                 and remove pacemaker, dlm_controld and sbd there."
             ));
         }
     }
-    if let Some(names) = names(machines, &|machine| machine.has("watchdog-open") && !machine.has("agent")) {
+    let is_held = |machine: &Survey| machine.has("watchdog-open") && !machine.has("agent") && !leaves_watchdog(machine);
+    if let Some(names) = names(machines, &is_held) {
         plan.warn(format!(
             "Another program holds the watchdog of {names}, which the agent needs. Remove RuntimeWatchdogSec= from \
              /etc/systemd/system.conf, or stop the watchdog daemon."
@@ -84,21 +86,13 @@ pub(super) fn addresses(machines: &[Survey], addresses: &[Option<Address<'_>>], 
     distinct(machines, &each(|own| own.ip.to_string()), "address", "Give each its own static address.", plan);
     distinct(machines, &each(|own| own.mac.into()), "MAC address", "Change one in the settings of its VM.", plan);
     for (machine, address) in machines.iter().zip(addresses) {
-        let (name, Some(Address { ip, interface, dynamic, .. }), false) =
-            (machine.name(), address, machine.has("member"))
-        else {
+        let (name, Some(Address { ip, dynamic, .. }), false) = (machine.name(), address, machine.has("member")) else {
             continue;
         };
         if *dynamic {
             plan.warn(format!(
                 "{name} has {ip} from DHCP, but a node's address must never change. Make it static, or reserve it in \
                  the DHCP server."
-            ));
-        }
-        if machine.all("virtual").contains(interface) {
-            plan.warn(format!(
-                "{name} has {ip} on {interface}, which is no network interface. At boot the agent starts before \
-                 bridges, bonds and VLANs exist: choose the network of a plain interface with --network."
             ));
         }
     }
@@ -143,8 +137,9 @@ pub(super) fn file_system(choices: &Choices, machines: &[Survey], plan: &mut Pla
     let lacks = |machine: &Survey| choices.gfs2.is_some() && (machine.has("lacks gfs2") || machine.has("lacks dlm"));
     for kernel in machines.iter().filter(|machine| lacks(machine)).map(|machine| machine.one("kernel")) {
         plan.refuse(format!(
-            "Kernel {kernel} of {} lacks the modules gfs2 and dlm. Install linux-image-amd64 in place of a cloud \
-             kernel (on Ubuntu: linux-modules-extra-{kernel}), and reboot.",
+            "Kernel {kernel} of {} lacks the modules gfs2 and dlm. Install them (Debian: linux-image-amd64; \
+             Ubuntu: linux-modules-extra-{kernel}; SUSE: gfs2-kmp-default), and reboot. RHEL 10 has none: use \
+             --service.",
             names(machines, &|machine| lacks(machine) && machine.one("kernel") == kernel).unwrap_or_default()
         ));
     }
@@ -157,7 +152,7 @@ pub(super) fn has_other_key(machine: &Survey, cluster: &Cluster) -> bool {
 
 /// Refuses machines of another cluster, and those that are ahead of the file. `cluster` is `None` if there is no file.
 pub(super) fn ownership(machines: &[Survey], cluster: Option<&Cluster>, plan: &mut Plan) {
-    const RELEASE: &str = "run `rm /etc/quorate/config; update-initramfs -u; reboot` there";
+    const RELEASE: &str = "remove /etc/quorate/config there, build the initramfs again, and reboot";
     for machine in machines.iter().filter(|machine| machine.has("agent") || !machine.config.is_empty()) {
         let (name, installed, running) = (machine.name(), machine.installed(), machine.running());
         if machine.has("agent silent") && installed.is_some() {

@@ -80,6 +80,8 @@ for dir in /sys/block/*; do
 	*) fact "unread $disk quorate pr keys" ;;
 	esac
 done 2>/dev/null
+lvm pvs --foreign --readonly --noheadings --separator ' ' -o vg_name,pv_name 2>/dev/null |
+	sed 's/^ */group /'
 # After the keys were read, udev rereads the partitions, whose devices vanish
 # meanwhile.
 udevadm settle --timeout 30 2>/dev/null

@@ -6,29 +6,77 @@ fact "kernel $kernel"
 boot=$(cat /proc/sys/kernel/random/boot_id)
 fact "boot $boot"
 fact "hypervisor $(systemd-detect-virt)"
+# Azure marks its VMs with this asset tag, by which cloud-init knows it too.
+! grep -qx 7783-7084-3265-9085-8269-3286-77 /sys/class/dmi/id/chassis_asset_tag ||
+	echo azure
 quorate version
 [ ! -e /var/lib/dpkg/info/quorate.list ] || echo packaged
-for program in apt-get mkfs.gfs2 mkfs.ext4 sfdisk; do
+for program in apt-get dnf zypper lvm mkfs.gfs2 mkfs.ext4 mkfs.xfs sfdisk; do
 	command -v $program >/dev/null || fact "lacks $program"
 done
 for module in dlm gfs2; do
 	[ -d /sys/module/$module ] || modprobe -qn $module || fact "lacks $module"
 done
-grep -hxE 'corosync|pacemakerd|dlm_controld|sbd' /proc/[0-9]*/comm |
-	sed 's/^/rival /;q'
+grep -hxE 'pacemakerd|dlm_controld|sbd' /proc/[0-9]*/comm | sed 's/^/rival /;q'
+grep -hxE 'corosync|firewalld' /proc/[0-9]*/comm | sed 's/^/runs /'
+fact "system-id $(lvm systemid | sed 's/.*: *//')"
+
+for session in /sys/class/iscsi_session/*; do
+	target=$(cat "$session/targetname") || continue
+	# A login by the firmware has no record.
+	portal=$(cat "$session"/device/connection*/iscsi_connection/*/persistent_address)
+	record=$(iscsiadm -m node -T "$target" -p "$portal" || iscsiadm -m node -T "$target") ||
+		continue
+	case $record in
+	*'startup = automatic'*)
+		for unit in open-iscsi iscsi iscsi-starter; do
+			! systemctl -q is-enabled $unit || continue 2
+		done
+		;;
+	# Debian's unit leaves these out.
+	*'startup = onboot'*) [ -e /etc/debian_version ] || continue ;;
+	esac
+	for disk in "$session"/device/target*/*/block/*; do
+		fact "manual-login ${disk##*/} $target"
+	done
+done
 [ -z "$(ls /sys/class/iscsi_session)" ] ||
 	sed -n 's/^InitiatorName=/initiator /p' /etc/iscsi/initiatorname.iscsi
 grep -qvx pcie /sys/class/nvme/*/transport &&
 	fact "nvme-host $(cat /sys/class/nvme/*/hostid | head -n 1)"
 
+# Prints the MAC address that card $1 came with, which a bond replaces.
+permanent() {
+	ip -o link show dev "$1" | sed -n 's/.* permaddr \([^ ]*\).*/\1/p' | grep . ||
+		cat "/sys/class/net/$1/address"
+}
+# Prints the cards below a bond, a VLAN or a bridge.
+cards() {
+	[ ! -e "/sys/class/net/$1/device" ] || fact "$1"
+	for lower in "/sys/class/net/$1"/lower_*; do
+		[ ! -e "$lower" ] || cards "${lower##*/lower_}"
+	done
+}
+for dir in /sys/class/net/*/device; do
+	[ -e "$dir" ] || continue
+	dir=${dir%/device} && card=${dir##*/} && mac=$(permanent "$card")
+	first_card=${first_card:-$card}
+	fact "card $card $mac" && fact "mac $mac"
+	! ls -d "$dir"/upper_* >/dev/null || fact "used $card"
+done
+# NetworkManager would try its profile again and again, and remove the address.
+nmcli -g DEVICE,STATE device | sed -n 's/^\(.*\):connecting.*/used \1/p'
+nmcli -g AUTOCONNECT,UUID connection | sed -n 's/^yes://p' | while read -r profile; do
+	fact "used $(nmcli -g connection.interface-name connection show "$profile")"
+done
 ip -o address show up scope global | while read -r _ interface _ address flags; do
 	case "$interface $flags" in
 	docker* | virbr* | podman* | lxcbr* | *temporary*) continue ;;
 	*dynamic*) kind=dynamic ;;
 	*) kind=static ;;
 	esac
-	[ -e "/sys/class/net/$interface/device" ] || fact "virtual $interface"
-	fact "address $address $interface $(cat "/sys/class/net/$interface/address") $kind"
+	card=$(cards "$interface" | head -n 1)
+	fact "address $address $interface $(permanent "${card:-${first_card:-$interface}}") $kind"
 done
 sed 's/^/mac /' /sys/class/net/*/address
 ip route show default | while read -r _ _ router _; do
@@ -50,6 +98,20 @@ if ! grep -qsE '^[^#]*(dog|wdt|esb)|# watchdog$' /etc/quorate/modules; then
 fi
 ! grep -qx active $watchdog/state || echo watchdog-open
 
+for setting in late-start no-watchdog; do
+	[ ! -e /etc/quorate/$setting ] || fact "setting $setting"
+done
+if [ -e /sys/fs/selinux/enforce ]; then
+	echo late SELinux
+	semodule -l | grep -qw ^quorate || echo unlabelled
+fi
+! ls /sys/firmware/efi/efivars/StubInfo-* >/dev/null || echo late a unified kernel image
+[ ! -e /run/ostree-booted ] || echo late bootc
+# These take their network down again, and the node would be evicted meanwhile.
+for script in init-bottom/dropbear local-bottom/clevis; do
+	[ ! -e /usr/share/initramfs-tools/scripts/$script ] || fact "late ${script#*/}"
+done
+
 [ -z "$agent" ] || fact "gate $(quorate gate --json)"
 [ ! -e "/run/quorate/gate-$(echo "$boot" | tr -d -)" ] || echo gate-was-open
 fact "source $(sha256sum </etc/quorate/cluster.toml)"
@@ -60,7 +122,12 @@ for file in /etc/fstab /etc/quorate/config /etc/quorate/cluster.toml; do
 done
 grep '' /etc/quorate/allowed | sed 's/^/allowed /'
 for image in /boot/initr*-"$kernel" /boot/initr*-"$kernel".img; do
-	for file in config modules allowed; do
+	if [ -e /etc/quorate/late-start ]; then
+		{ lsinitramfs "$image" || lsinitrd "$image"; } | grep -q lib/quorate/start &&
+			echo old-initramfs
+		continue
+	fi
+	for file in config modules allowed no-watchdog; do
 		[ -e "$image" ] && [ /etc/quorate/$file -nt "$image" ] && echo old-initramfs
 	done
 done

@@ -8,6 +8,7 @@ mod checks;
 mod hosts;
 mod options;
 mod plan;
+mod ports;
 mod probe;
 mod propose;
 mod report;
@@ -16,6 +17,7 @@ mod source;
 mod step;
 mod storage;
 mod survey;
+mod system;
 
 use std::fs::{self, File};
 use std::io::IsTerminal;
@@ -32,6 +34,7 @@ use report::{Report, ask};
 
 pub use options::SetupCommand;
 pub use plan::{Goal, Origin, decide};
+pub(super) use ports::serve as serve_ports;
 pub use report::script;
 pub use source::{SOURCE, Source};
 pub use step::{Action, Format, Plan, Problem, Step};
@@ -104,8 +107,11 @@ impl SetupCommand {
         if u8::from(self.gfs2.is_some()) + u8::from(self.service.is_some()) + u8::from(self.no_file_system) > 1 {
             return usage("Give only one of --gfs2, --service and --no-file-system.");
         }
+        if self.service.is_none() && (self.address.is_some() || self.xfs || self.no_lvm) {
+            return usage("--address, --xfs and --no-lvm belong to --service.");
+        }
         if let Some(path) = self.package.as_ref().filter(|path| !Path::new(path).is_file()) {
-            return usage(&format!("There is no file {path}. --package takes the path of quorate's .deb."));
+            return usage(&format!("There is no file {path}. --package takes the path of a .deb or an .rpm."));
         }
         if let Some(path) = self.output.as_ref().filter(|path| Path::new(path).exists()) {
             return usage(&format!("{path} exists, and its key may be in use. Edit it, or name another file with -o."));
@@ -165,6 +171,7 @@ impl SetupCommand {
     fn carry_out(&self, steps: &[Step], hosts: &Hosts, goal: &mut Goal, report: &Report) -> (Exit, String) {
         let names = survey::names(&hosts.surveys, &|_| true).unwrap_or_default();
         let Some(last) = steps.last() else { return (Exit::Ok, format!("Nothing is left to do on {names}.")) };
+        goal.cluster.iter().for_each(|cluster| report.agents(&hosts.surveys, cluster));
         report.plan(steps, &hosts.surveys, self.dry_run);
         if self.dry_run {
             return (Exit::Ok, format!("This was a dry run. {UNCHANGED}"));

@@ -23,6 +23,9 @@ pub struct SetupCommand {
     /// the cluster's network, such as 10.0.0.0/24 (default: one that all machines are on)
     #[argh(option)]
     pub network: Option<String>,
+    /// a further network for heartbeats (default: none)
+    #[argh(option)]
+    pub second_network: Option<String>,
     /// the data disk, by its path here or as wwid:ID (default: the largest empty shared disk)
     #[argh(option)]
     pub data: Option<String>,
@@ -33,13 +36,22 @@ pub struct SetupCommand {
     /// mount a GFS2 in this directory on all nodes (default /storage)
     #[argh(option)]
     pub gfs2: Option<String>,
-    /// instead, as NAME:DIRECTORY, a service that mounts an ext4 on one node at a time
+    /// instead, as NAME:DIRECTORY, a service with a volume group and an ext4 on one node at a time
     #[argh(option)]
     pub service: Option<String>,
+    /// the address that moves with that service, such as 10.0.0.50/24
+    #[argh(option)]
+    pub address: Option<String>,
+    /// make an xfs for that service
+    #[argh(switch)]
+    pub xfs: bool,
+    /// make no volume group for that service
+    #[argh(switch)]
+    pub no_lvm: bool,
     /// make no file system
     #[argh(switch)]
     pub no_file_system: bool,
-    /// the package for machines without this version (default: a copy of the one installed here)
+    /// the .deb or .rpm for machines without this version (default: a copy of the .deb installed here)
     #[argh(option)]
     pub package: Option<String>,
     /// start the agents now (default), by a reboot of one machine after the other, or later

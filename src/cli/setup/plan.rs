@@ -13,7 +13,7 @@ use super::source::{SOURCE, Source};
 use super::step::{Action, Format, Plan};
 use super::storage::Storage;
 use super::survey::{Survey, names};
-use crate::cli::remote::quote;
+use super::system::{self, append};
 use crate::cluster::Settings;
 use crate::cluster::votes::{expected, quorum, votes_of};
 use crate::config::check::secret_key;
@@ -40,8 +40,8 @@ pub struct Goal {
     /// The configuration; `None` after a fatal problem.
     pub cluster: Option<Box<Cluster>>,
     pub(super) choices: Choices,
-    /// Each machine's address in the cluster's first network.
-    pub(super) addresses: Vec<Option<IpAddr>>,
+    /// For each network, each machine's address in it.
+    pub(super) addresses: Vec<Vec<Option<IpAddr>>>,
     pub(super) is_new: bool,
 }
 
@@ -59,13 +59,16 @@ pub fn decide(options: &SetupCommand, machines: &[Survey], origin: &Origin, ask:
         Origin::File(text) => amended(options, machines, Source(text.clone()), plan),
     };
     let cluster = goal.source.cluster();
-    let address = |machine| match cluster.as_ref().ok().and_then(|cluster| node_of(cluster, machine)) {
-        Some(node) if !goal.is_new => machine.address(node.addresses[0].ip),
-        _ => machine.address_in(&goal.choices.network),
-    };
-    let addresses: Vec<_> = machines.iter().map(address).collect();
-    goal.addresses = addresses.iter().map(|address| address.map(|address| address.ip)).collect();
-    checks::addresses(machines, &addresses, plan);
+    for (index, network) in goal.choices.networks().enumerate() {
+        let address = |machine| match cluster.as_ref().ok().and_then(|cluster| node_of(cluster, machine)) {
+            Some(node) if !goal.is_new => machine.address(node.addresses[index].ip),
+            _ => machine.address_in(network),
+        };
+        let addresses: Vec<_> = machines.iter().map(address).collect();
+        goal.addresses.push(addresses.iter().map(|address| address.map(|address| address.ip)).collect());
+        checks::addresses(machines, &addresses, plan);
+    }
+    cluster.iter().for_each(|cluster| system::check(machines, cluster, plan));
     checks::file_system(&goal.choices, machines, plan);
 
     let nodes = cluster.as_ref().map_or(machines.len(), |cluster| cluster.nodes.len());
@@ -102,12 +105,6 @@ fn lacks_fstab_line(choices: &Choices, machine: &Survey) -> bool {
     choices.gfs2.as_ref().is_some_and(|directory| machine.about("fstab", directory).is_empty())
 }
 
-/// A command that appends a line, also to a file whose last line is not terminated.
-fn append(line: &str, file: &str) -> String {
-    let line = quote(line);
-    format!("[ ! -s {file} ] || sed -i '$a\\' {file}\nprintf '%s\\n' {line} >>{file}\n")
-}
-
 struct Planner<'a> {
     options: &'a SetupCommand,
     machines: &'a [Survey],
@@ -128,17 +125,23 @@ impl Planner<'_> {
         self.install(plan);
         self.install_tools(&writes, plan);
         self.check_disk(plan);
+        system::adapt(self.machines, self.cluster, plan);
         self.routine(plan, |plan| {
             plan.on_each(&self.machines[..1], &format!("Write {SOURCE}"), Action::SendSource, &|own| self.save(own));
         });
         plan.steps.extend(disk_steps);
+        self.show_group(plan);
         self.routine(plan, |plan| {
             plan.on_each(self.machines, "Allow the resources of services", Action::Run, &|machine| self.allow(machine));
             self.apply(plan);
             plan.on_each(self.machines, "Copy the configuration", Action::SendSource, &|machine| {
                 self.save(machine).filter(|_| !machine.host.is_empty())
             });
-            plan.on_each(self.machines, "Build the initramfs", Action::Run, &|machine| self.initramfs(machine));
+            for (text, late) in [("Build the initramfs", false), ("Prepare the start by systemd", true)] {
+                plan.on_each(self.machines, text, Action::Run, &|machine| {
+                    self.initramfs(machine).filter(|_| system::starts_late(machine) == late)
+                });
+            }
         });
         self.prepare_mount(plan);
         match self.options.start {
@@ -162,8 +165,8 @@ impl Planner<'_> {
         let Some(before) = self.machines[0].installed() else { return };
         for node in before.nodes.iter().filter(|node| self.cluster.node(node.id).is_none()) {
             plan.warn(format!(
-                "{} is removed, but still has the cluster key. It must have left; then run `apt purge quorate` there, \
-                 or delete the machine.",
+                "{} is removed, but still has the cluster key. It must have left; then remove the package and \
+                 /etc/quorate there, or delete the machine.",
                 node.name
             ));
         }
@@ -187,12 +190,16 @@ impl Planner<'_> {
             |machine: &Survey| !machine.has("quorate") || (given.is_some() && machine.one("quorate") != VERSION);
         let Some(names) = names(self.machines, &needs) else { return };
         if given.is_none() && !self.machines[0].has("packaged") {
-            plan.refuse(format!("quorate is not installed on {names}. Name its Debian package with --package."));
+            plan.refuse(format!("quorate is not installed on {names}. Name its .deb or .rpm with --package."));
         } else if given.is_none() {
             plan.on(0, "Make a package of the installed quorate", Action::Run, include_str!("repack.sh").into());
         }
+        let (install, file) = match given.is_some_and(|path| path.ends_with(".rpm")) {
+            true => ("rpm -U --replacepkgs --oldpackage", "/run/quorate.rpm"),
+            false => ("dpkg --force-confold -i", "/run/quorate.deb"),
+        };
         let command = format!(
-            "cat >/run/quorate.deb\ndpkg --force-confold -i /run/quorate.deb; rm /run/quorate.deb\n\
+            "cat >{file}\n{install} {file}; rm {file}\n\
              quorate version | grep -qx 'quorate {VERSION}' ||\n  {{ echo 'The package is not version {VERSION}.'; \
              false; }}"
         );
@@ -202,23 +209,34 @@ impl Planner<'_> {
 
     /// `writes` tells whether a step formats a disk in that way.
     fn install_tools(&self, writes: &dyn Fn(Format) -> bool, plan: &mut Plan) {
-        for (format, program, package) in [
-            (Format::Partitions, "sfdisk", "fdisk"),
-            (Format::Ext4, "mkfs.ext4", "e2fsprogs"),
-            (Format::Gfs2, "mkfs.gfs2", "gfs2-utils"),
+        let Choices { gfs2, is_xfs, .. } = self.storage.choices;
+        for (program, package, here, everywhere) in [
+            ("sfdisk", "fdisk", writes(Format::Partitions), false),
+            ("lvm", "lvm2", false, system::uses_lvm(self.cluster)),
+            ("mkfs.ext4", "e2fsprogs", writes(Format::Service) && !is_xfs, false),
+            ("mkfs.xfs", "xfsprogs", false, *is_xfs),
+            ("mkfs.gfs2", "gfs2-utils", false, gfs2.is_some()),
         ] {
-            let everywhere = format == Format::Gfs2 && self.storage.choices.gfs2.is_some();
             let needs = |machine: &Survey| {
-                machine.all("lacks").contains(&program) && (everywhere || (machine.host.is_empty() && writes(format)))
+                machine.all("lacks").contains(&program) && (everywhere || (here && machine.host.is_empty()))
             };
-            if let Some(names) = names(self.machines, &|machine| needs(machine) && machine.has("lacks apt-get")) {
-                plan.refuse(format!("{program} is missing on {names}, and so is apt. Install it by hand."));
+            let install = |machine: &Survey| system::install(machine, package);
+            if let Some(names) = names(self.machines, &|machine| needs(machine) && install(machine).is_none()) {
+                plan.refuse(format!("{program} is missing on {names}, as are apt, dnf and zypper. Install it."));
             }
-            let install = format!("apt-get -qy --no-remove --no-install-recommends install {package}");
             plan.on_each(self.machines, &format!("Install {package}"), Action::Run, &|machine| {
-                needs(machine).then(|| format!("{install} || {{\n  apt-get -q update\n  {install}\n}}"))
+                install(machine).filter(|_| needs(machine))
             });
         }
+    }
+
+    /// LVM looks only at the disks in its devices file, or in its hints, and another machine has made this group.
+    fn show_group(&self, plan: &mut Plan) {
+        let (Some(group), data) = (&self.storage.choices.group, &self.cluster.data[0].device) else { return };
+        plan.on_each(self.machines, &format!("Show {group} to LVM"), Action::Run, &|machine| {
+            let add = format!("[ ! -e /etc/lvm/devices/system.devices ] || lvmdevices --adddev {}", machine.path(data));
+            (machine.config.is_empty() && !machine.disk(data).is_empty()).then(|| add + "\npvscan --cache")
+        });
     }
 
     /// The test writes to the disk, so it is made only on a blank one.
@@ -283,9 +301,9 @@ impl Planner<'_> {
     }
 
     fn initramfs(&self, machine: &Survey) -> Option<String> {
-        let mut command = String::new();
+        let mut command = system::settings(machine);
         if machine.config.is_empty() {
-            for module in machine.all("watchdog") {
+            for module in machine.all("watchdog").into_iter().filter(|_| !system::leaves_watchdog(machine)) {
                 command += &append(&format!("{module} # watchdog"), "/etc/quorate/modules");
             }
             command += "systemctl enable quorate.service\n";

@@ -1,87 +1,107 @@
 //! Finds firewalls: every machine sends to the agent's UDP port and the DLM's TCP port of every other one.
 //!
 //! A machine whose agent runs only sends. Its DLM would take a probe for a new connection from that node.
+//! So does one whose firewall this run is going to open.
 
 use std::net::IpAddr;
 
 use super::amend::node_of;
+use super::checks::VERSION;
 use super::hosts::Hosts;
 use super::plan::Goal;
+use super::ports::arrival;
 use super::step::Plan;
 use super::survey::Survey;
-use crate::cli::remote::{Dialogue, quote};
+use super::system::{DLM_PORT, opens_firewall};
+use crate::cli::remote::{Dialogue, Machine, quote};
 use crate::config::defaults::PORT;
 
-const DLM_PORT: u16 = 21064;
 const TIMEOUT_S: u64 = 90;
 
-/// A machine that runs `probe.pl`.
+/// A machine that runs `quorate child ports`.
 struct Prober<'a> {
     machine: &'a Survey,
-    ip: String,
+    ip: IpAddr,
     dialogue: Dialogue,
+    listens: bool,
     /// The protocols whose port another program has.
-    taken: String,
+    taken: Vec<String>,
 }
 
 /// Adds a problem for each port that a machine cannot be reached on.
 pub(super) fn ports(hosts: &Hosts, goal: &Goal, plan: &mut Plan) {
-    if hosts.surveys.iter().any(|machine| !machine.has("agent"))
-        && let Err(why) = smol::block_on(probe(hosts, goal, plan))
-    {
-        plan.warn(format!("The firewalls were not tested ({why}). `quorate nodes` will show which nodes are online."));
+    for network in (0..goal.addresses.len()).filter(|_| hosts.surveys.iter().any(can_listen)) {
+        if let Err(why) = smol::block_on(probe(hosts, goal, network, plan)) {
+            plan.warn(format!("The firewalls were not tested ({why}). `quorate nodes` will show who is online."));
+        }
     }
 }
 
-async fn probe(hosts: &Hosts, goal: &Goal, plan: &mut Plan) -> Result<(), String> {
-    let cluster = goal.source.cluster().ok();
-    let own = cluster.as_ref().and_then(|cluster| node_of(cluster, &hosts.surveys[0]));
-    let udp_port = own.map_or(PORT, |node| node.addresses[0].port);
-    // An address that two machines have is reported elsewhere, and would look like a firewall here.
-    let is_unique = |ip: &IpAddr| goal.addresses.iter().flatten().filter(|other| *other == ip).count() == 1;
-    let peers = goal.addresses.iter().flatten().filter(|ip| is_unique(ip)).count().saturating_sub(1);
-    let mut probers = Vec::new();
-    for (at, machine) in hosts.surveys.iter().enumerate() {
-        let Some(ip) = goal.addresses[at].filter(is_unique) else { continue };
-        let expected = if machine.has("agent") { 0 } else { 2 * peers };
-        let script = format!("perl -e {} {ip} {udp_port} {DLM_PORT} {expected}", quote(include_str!("probe.pl")));
-        probers.push(Prober {
-            machine,
-            ip: ip.to_string(),
-            dialogue: hosts.links[at].start(&script).await?,
-            taken: String::new(),
-        });
+fn can_listen(machine: &Survey) -> bool {
+    !machine.has("agent") && !opens_firewall(machine)
+}
+
+/// The start of a script that runs this version of quorate. A machine without it borrows the binary for that time.
+async fn program(link: &Machine, machine: &Survey) -> Result<String, String> {
+    if machine.one("quorate") == VERSION {
+        return Ok("quorate".into());
     }
-    for prober in &mut probers {
-        while !prober.taken.ends_with("ready") {
-            prober.taken = prober.dialogue.receive(TIMEOUT_S).await?;
+    let binary = std::fs::read("/proc/self/exe").map_err(|error| error.to_string())?;
+    // Directories for temporary files often forbid programs.
+    let script = "copy=$(mktemp ~root/.quorate-XXXXXX) && cat >$copy && chmod 700 $copy && echo $copy";
+    let copy = quote(link.run_with(script, &binary, TIMEOUT_S).await?.lines().last().unwrap_or_default());
+    Ok(format!("exec 3<{copy}; rm {copy}; /proc/self/fd/3"))
+}
+
+/// The next list. The machine's shell may print other lines before it.
+async fn receive(dialogue: &mut Dialogue) -> Result<Vec<String>, String> {
+    loop {
+        if let Ok(list) = serde_json::from_str(&dialogue.receive(TIMEOUT_S).await?) {
+            return Ok(list);
         }
     }
-    let listens = |prober: &Prober<'_>| !prober.machine.has("agent") && prober.taken == "ready";
-    for at in 0..probers.len() {
-        let others = probers.iter().filter(|other| other.ip != probers[at].ip && listens(other));
-        let line = others.map(|other| other.ip.as_str()).collect::<Vec<_>>().join(" ");
-        probers[at].dialogue.send(&line, TIMEOUT_S).await?;
+}
+
+async fn probe(hosts: &Hosts, goal: &Goal, network: usize, plan: &mut Plan) -> Result<(), String> {
+    let (cluster, addresses) = (goal.source.cluster().ok(), &goal.addresses[network]);
+    let own = cluster.as_ref().and_then(|cluster| node_of(cluster, &hosts.surveys[0])?.addresses.get(network));
+    let udp_port = own.map_or(PORT, |address| address.port);
+    // An address that two machines have is reported elsewhere, and would look like a firewall here.
+    let is_unique = |ip: &IpAddr| addresses.iter().flatten().filter(|other| *other == ip).count() == 1;
+    let peers = addresses.iter().flatten().filter(|ip| is_unique(ip)).count().saturating_sub(1);
+    let mut probers = Vec::new();
+    for ((link, machine), ip) in hosts.links.iter().zip(&hosts.surveys).zip(addresses) {
+        let Some(ip) = ip.filter(is_unique) else { continue };
+        let expected = if can_listen(machine) { 2 * peers } else { 0 };
+        let script = format!("{} child ports {ip} {udp_port} {DLM_PORT} {expected}", program(link, machine).await?);
+        let mut dialogue = link.start(&script).await?;
+        let taken = receive(&mut dialogue).await?;
+        probers.push(Prober { machine, ip, dialogue, listens: can_listen(machine) && taken.is_empty(), taken });
     }
     for at in 0..probers.len() {
-        let received = if listens(&probers[at]) { Some(probers[at].dialogue.receive(TIMEOUT_S).await?) } else { None };
-        let (Prober { ip, taken, .. }, name) = (&probers[at], probers[at].machine.name());
-        for (protocol, port, purpose, fatal) in
-            [("UDP", udp_port, "heartbeats", true), ("TCP", DLM_PORT, "the locks of GFS2", goal.choices.gfs2.is_some())]
-        {
-            let port = format!("{protocol} port {port} of {name}, which is needed for {purpose}");
-            if taken.contains(protocol) {
+        let others = probers.iter().filter(|other| other.ip != probers[at].ip && other.listens);
+        let line = others.map(|other| other.ip.to_string()).collect::<Vec<_>>().join(" ");
+        probers[at].dialogue.send(&line, TIMEOUT_S).await?;
+    }
+    let (udp, tcp) = (("UDP", udp_port, "heartbeats"), ("TCP", DLM_PORT, "the locks of GFS2"));
+    // The DLM uses the first network only.
+    let ports: &[_] = if network == 0 { &[udp, tcp] } else { &[("UDP", udp_port, "the second network")] };
+    for at in 0..probers.len() {
+        let arrived = receive(&mut probers[at].dialogue).await?;
+        let Prober { machine, ip, listens, taken, .. } = &probers[at];
+        for &(protocol, port, purpose) in ports {
+            let fatal = protocol == "UDP" || goal.choices.gfs2.is_some();
+            let port = format!("{protocol} port {port} of {}, which is needed for {purpose}", machine.name());
+            if taken.iter().any(|taken| taken == protocol) {
                 plan.problem(fatal, format!("Another program has {port}. `ss -lntup` there names it."));
             }
-            let Some(received) = &received else { continue };
-            let is_seen =
-                |other: &str| other == ip || received.split(' ').any(|probe| probe == format!("{protocol}/{other}"));
-            let missing: Vec<_> =
-                probers.iter().filter(|other| !is_seen(&other.ip)).map(|other| other.machine.name()).collect();
-            if !missing.is_empty() {
+            let is_lost = |other: &&Prober<'_>| other.ip != *ip && !arrived.contains(&arrival(protocol, other.ip));
+            let missing: Vec<_> = probers.iter().filter(is_lost).map(|other| other.machine.name()).collect();
+            if *listens && !missing.is_empty() {
+                let rules = if machine.has("runs firewalld") { "firewall-cmd --list-all" } else { "nft list ruleset" };
                 let text = format!(
-                    "{} cannot reach {port}. Open it in the firewall: see `nft list ruleset` on these machines, and \
-                     the rules of the hypervisor.",
+                    "{} cannot reach {port}. Open it in the firewall: see `{rules}` on these machines, and the rules \
+                     of the hypervisor.",
                     missing.join(", ")
                 );
                 plan.problem(fatal, text);

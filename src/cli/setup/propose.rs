@@ -12,6 +12,9 @@ const QDISK_BYTES_MAX: u64 = 4 << 30;
 /// A smaller disk was probably meant as the quorum disk.
 const DATA_BYTES_MIN: u64 = 128 << 20;
 
+/// The UDP port beside a corosync, whose eight links take 5405 to 5412.
+const PORT_BESIDE_COROSYNC: u16 = 5415;
+
 /// Gets a question and a proposal, and returns the answer.
 pub type Ask<'a> = &'a dyn Fn(&str, &str) -> String;
 
@@ -20,6 +23,7 @@ pub type Ask<'a> = &'a dyn Fn(&str, &str) -> String;
 pub struct Choices {
     pub(super) name: String,
     pub(super) network: String,
+    pub(super) second_network: Option<String>,
     pub(super) data: Vec<String>,
     pub(super) qdisk: Option<String>,
     /// The user has named the partitions, and not their disk.
@@ -28,9 +32,20 @@ pub struct Choices {
     pub(super) gfs2: Option<String>,
     /// `NAME:DIRECTORY` of the service whose file system is on the first data disk.
     pub(super) service: Option<String>,
+    /// The volume group below that file system.
+    pub(super) group: Option<String>,
+    /// That file system is an xfs, and no ext4.
+    pub(super) is_xfs: bool,
+    /// The address of a new service.
+    pub(super) address: Option<String>,
 }
 
 impl Choices {
+    /// The first network, and any second one.
+    pub(super) fn networks(&self) -> impl Iterator<Item = &String> {
+        [&self.network].into_iter().chain(&self.second_network)
+    }
+
     /// The mount point of the file system.
     pub(super) fn directory(&self) -> Option<&str> {
         self.gfs2.as_deref().or_else(|| Some(self.service.as_ref()?.split_once(':')?.1))
@@ -81,9 +96,10 @@ pub(super) fn choose(options: &SetupCommand, machines: &[Survey], ask: Ask<'_>, 
     if !is_name(&name) {
         plan.refuse(format!("`{name}` cannot name a cluster. Use up to 32 letters, digits, - and _."));
     }
-    let network = choose_network(options, machines, ask, plan);
+    let (network, second_network) = choose_networks(options, machines, ask, plan);
     let (gfs2, service) = (options.gfs2.clone(), options.service.clone());
-    let mut choices = Choices { name, network, gfs2, service, ..Choices::default() };
+    let mut choices =
+        Choices { name, network, second_network, gfs2, service, is_xfs: options.xfs, ..Choices::default() };
     if let Err(why) = choose_disks(options, machines, ask, &mut choices) {
         plan.refuse(why);
     }
@@ -94,6 +110,14 @@ pub(super) fn choose(options: &SetupCommand, machines: &[Survey], ask: Ask<'_>, 
             answer => choices.gfs2 = Some(answer),
         }
     }
+    if let Some((service, _)) = choices.service.as_ref().and_then(|given| given.split_once(':')) {
+        // A file system or a group that exists is kept as it is.
+        let (own, data, group) = (&machines[0], choices.data.concat(), format!("{service}_vg"));
+        let makes_group = !options.no_lvm && own.volume(&data).is_none_or(|volume| volume.is_blank());
+        choices.group = (makes_group || own.is_in_group(&data, &group)).then_some(group);
+        let address = options.address.clone().unwrap_or_else(|| ask("Address of the service (IP/PREFIX)", "none"));
+        choices.address = (address != "none").then_some(address);
+    }
     choices
 }
 
@@ -101,14 +125,30 @@ fn is_name(name: &str) -> bool {
     (1..=32).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
 }
 
-fn choose_network(options: &SetupCommand, machines: &[Survey], ask: Ask<'_>, plan: &mut Plan) -> String {
+fn choose_networks(
+    options: &SetupCommand,
+    machines: &[Survey],
+    ask: Ask<'_>,
+    plan: &mut Plan,
+) -> (String, Option<String>) {
     // Behind a hypervisor's NAT all machines have one address, and it comes from DHCP.
     let flaws = |network: &String| {
         let all: Vec<_> = machines.iter().filter_map(|machine| machine.address_in(network)).collect();
         (all[1..].iter().all(|other| other.ip == all[0].ip), all.iter().any(|own| own.dynamic), all[0].ip.is_ipv6())
     };
     let proposed = || networks(machines).into_iter().min_by_key(flaws).map(|best| ask("Network", &best));
-    let chosen = options.network.clone().or_else(proposed).unwrap_or_default();
+    let first = check_network(options.network.clone().or_else(proposed).unwrap_or_default(), machines, plan);
+    let interface = |network: &str| machines[0].address_in(network).map(|own| own.interface);
+    let mut others = networks(machines);
+    others.retain(|other| matches!(flaws(other), (false, false, _)) && interface(other) != interface(&first));
+    // It is not the proposal: with it a node stays a member whose locks or clients are cut off with the first network.
+    let offer = || ask(&format!("Second network for heartbeats ({})", others.join(", ")), "none");
+    let second = options.second_network.clone().or_else(|| (!others.is_empty()).then(offer));
+    (first, second.filter(|second| second != "none").map(|second| check_network(second, machines, plan)))
+}
+
+/// Refuses a network that not all machines are on. Returns its usual name.
+fn check_network(chosen: String, machines: &[Survey], plan: &mut Plan) -> String {
     let parsed = chosen.split_once('/').and_then(|(ip, prefix)| Some(network(ip.parse().ok()?, prefix.parse().ok()?)));
     let chosen = parsed.unwrap_or(chosen);
     let mut outside = Vec::new();
@@ -186,6 +226,10 @@ pub(super) fn resolve(own: &Survey, given: &str) -> Result<String, String> {
 /// The commented configuration. `keys` are those of the cluster and of the quorum disk.
 pub(super) fn write(choices: &Choices, machines: &[Survey], [key, signing_key]: &[String; 2]) -> Source {
     let (name, data) = (&choices.name, choices.data.concat());
+    let port = match machines.iter().any(|machine| machine.has("runs corosync")) {
+        true => format!("# The usual port belongs to corosync.\nport = {PORT_BESIDE_COROSYNC}\n"),
+        false => String::new(),
+    };
     let mut source = Source(format!(
         "# Cluster {name}. To change it, edit {SOURCE} on one\n\
          # node and run `quorate setup` there. `man quorate.toml` explains every key.\n\n\
@@ -193,7 +237,7 @@ pub(super) fn write(choices: &Choices, machines: &[Survey], [key, signing_key]: 
          # setup: highest id = 0\n\n\
          [cluster]\nname = \"{name}\"\n\
          # `quorate setup` raises the version when the file has changed.\nversion = 1\n\
-         # All nodes need this key. Keep it secret: it allows fencing any of them.\nkey = \"{key}\"\n\n\
+         # All nodes need this key. Keep it secret: it allows fencing any of them.\nkey = \"{key}\"\n{port}\n\
          # A node that fails is fenced from this disk.\n[[data]]\ndevice = \"{data}\"\n"
     ));
     if let Some(qdisk) = &choices.qdisk {
@@ -204,7 +248,10 @@ pub(super) fn write(choices: &Choices, machines: &[Survey], [key, signing_key]: 
             heuristic(&choices.network, machines)
         );
     }
-    if machines[0].has("hypervisor microsoft") {
+    if machines.iter().any(|machine| machine.has("azure")) {
+        source.0 += "\n# Azure pauses a VM for up to 30 seconds for maintenance.\n\
+                     [timing]\nmax_pause_ms = 30000\nfence_timeout_ms = 40000\n";
+    } else if machines[0].has("hypervisor microsoft") {
         source.0 += "\n# Hyper-V pauses a VM for migrations and backups. This tolerates 5 seconds.\n\
                      [timing]\nmax_pause_ms = 5000\n";
     }
@@ -212,19 +259,13 @@ pub(super) fn write(choices: &Choices, machines: &[Survey], [key, signing_key]: 
         source.set_note("gfs2", directory);
     }
     if let Some(given) = &choices.service {
-        let (service, directory) = given.split_once(':').unwrap_or_default();
-        source.set_note("service", given);
-        source.0 += &format!(
-            "\n# It runs on one node at a time. Add its address and its unit as resources.\n\
-             [[service]]\nname = \"{service}\"\n\n\
-             [[service.resource]]\nkind = \"mount\"\ndevice = \"{data}\"\ndirectory = \"{directory}\"\n\
-             options = \"nosuid,nodev\"\n"
-        );
+        write_service(given, choices, &mut source);
     }
     source.0 += "\n# A machine finds out by its MAC address which node it is.";
     for (id, machine) in (1..).zip(machines) {
-        if let Some(address) = machine.address_in(&choices.network) {
-            source.add_node(id, machine, &[address]);
+        let addresses: Option<Vec<_>> = choices.networks().map(|network| machine.address_in(network)).collect();
+        if let Some(addresses) = addresses {
+            source.add_node(id, machine, &addresses);
         }
     }
     // A later run on another node has to log in here, probably as the same user.
@@ -234,6 +275,28 @@ pub(super) fn write(choices: &Choices, machines: &[Survey], [key, signing_key]: 
         source.remember_host(own.name(), &format!("{user}@{}", own.name()));
     }
     source
+}
+
+fn write_service(given: &str, choices: &Choices, source: &mut Source) {
+    let ((service, directory), mut device) = (given.split_once(':').unwrap_or_default(), choices.data.concat());
+    let resource = |kind: &str, keys: String| format!("\n[[service.resource]]\nkind = \"{kind}\"\n{keys}\n");
+    source.set_note("service", given);
+    source.0 += &format!(
+        "\n# It runs on one node at a time. Add its unit as the last resource.\n[[service]]\nname = \"{service}\"\n"
+    );
+    if choices.is_xfs {
+        source.set_note("file system", "xfs");
+    }
+    if let Some(group) = &choices.group {
+        source.set_note("group", group);
+        source.0 += &resource("lvm", format!("group = {group:?}"));
+        device = format!("/dev/{group}/data");
+    }
+    let keys = format!("device = {device:?}\ndirectory = {directory:?}\noptions = \"nosuid,nodev\"");
+    source.0 += &resource("mount", keys);
+    if let Some(address) = &choices.address {
+        source.0 += &resource("address", format!("address = {address:?}"));
+    }
 }
 
 /// A heuristic that pings the router of the cluster's network. It is commented out unless all machines reach one.

@@ -2,11 +2,14 @@
 
 use std::fmt;
 
+use super::amend::node_of;
 use super::propose::{self, Choices};
 use super::source::Source;
 use super::step::{Action, Problem, Step};
 use super::survey::{Survey, names};
+use super::system;
 use crate::cli::term::{print_text, prompt};
+use crate::config::Cluster;
 use crate::config::device::same_lun;
 use crate::ui::json::Json;
 
@@ -103,6 +106,15 @@ impl Report {
             });
         }
         self.print("");
+    }
+
+    /// Says how the agents that do not run yet will start.
+    pub fn agents(&self, machines: &[Survey], cluster: &Cluster) {
+        for machine in machines.iter().filter(|machine| !machine.has("agent") || !system::settings(machine).is_empty())
+        {
+            let Some(node) = node_of(cluster, machine) else { continue };
+            self.print(&format!("The agent of {} {}.", node.name, system::describe(machine, node)));
+        }
     }
 
     pub fn problem(&self, Problem { fatal, text }: &Problem) {

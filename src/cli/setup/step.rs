@@ -50,8 +50,8 @@ pub enum Format {
     Qdisk,
     /// A GFS2.
     Gfs2,
-    /// An ext4.
-    Ext4,
+    /// The file system of a service, with its volume group if it has one.
+    Service,
 }
 
 impl Step {

@@ -235,15 +235,38 @@ impl Storage<'_> {
             self.check_writable(device, volume, (journals * 10 + 16) * MIB)?;
             let command = format!("mkfs.gfs2 -O -K -p lock_dlm -t {} -j {journals} {path}", quote(&self.gfs2_label()));
             plan.on(0, &format!("Make a GFS2 on {path}"), Action::Format(Format::Gfs2), command);
-        } else if self.choices.service.is_some() && !["ext3", "ext4", "xfs"].contains(&volume.kind) {
-            self.check_writable(device, volume, 16 * MIB)?;
-            plan.on(
-                0,
-                &format!("Make an ext4 on {path}"),
-                Action::Format(Format::Ext4),
-                format!("mkfs.ext4 -q {path}"),
-            );
+        } else if self.choices.service.is_some() && !self.has_service(device, volume) {
+            let (kind, mib_min) = if self.choices.is_xfs { ("xfs", 344) } else { ("ext4", 16) };
+            self.check_writable(device, volume, mib_min * MIB)?;
+            let (text, command) = match &self.choices.group {
+                Some(group) => (format!("volume group {group} with an {kind}"), self.make_group(group, kind, &path)?),
+                None => (format!("an {kind}"), format!("mkfs.{kind} -q {path}")),
+            };
+            plan.on(0, &format!("Make {text} on {path}"), Action::Format(Format::Service), command);
         }
         Ok(())
+    }
+
+    fn has_service(&self, device: &str, volume: Volume<'_>) -> bool {
+        match &self.choices.group {
+            Some(group) => {
+                volume.kind == "LVM2_member" && self.machines.iter().any(|one| one.is_in_group(device, group))
+            }
+            None => ["ext3", "ext4", "xfs"].contains(&volume.kind),
+        }
+    }
+
+    /// The group gets its name last, so that no later run takes half of it for the whole. A tenth stays free for
+    /// snapshots.
+    fn make_group(&self, group: &str, kind: &str, path: &str) -> Result<String, String> {
+        if let Some(names) = names(self.machines, &|machine| machine.has(&format!("group {group}"))) {
+            return Err(format!("There is a volume group {group} on {names} already. Give the service another name."));
+        }
+        let group = quote(group);
+        Ok(format!(
+            "vgcreate --setautoactivation n {group}.new {path}\ntrap 'vgchange -an {group}.new' EXIT\n\
+             lvcreate -y -n data -l 90%VG {group}.new\nmkfs.{kind} -q /dev/{group}.new/data; udevadm settle\n\
+             trap - EXIT; vgchange -an {group}.new; vgrename {group}.new {group}"
+        ))
     }
 }

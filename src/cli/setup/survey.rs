@@ -146,6 +146,11 @@ impl Survey {
         Some(Volume { bytes: bytes.parse().ok()?, kind, label })
     }
 
+    /// Whether this disk or partition is a physical volume of that group.
+    pub(super) fn is_in_group(&self, name: &str, group: &str) -> bool {
+        self.has(&format!("group {group} {}", self.path(name)))
+    }
+
     /// The path of a disk or partition on this machine.
     pub(super) fn path(&self, name: &str) -> String {
         let (disk, number) = (self.disk(name), name.rsplit_once("-part").map_or("", |(_, number)| number));

@@ -40,7 +40,8 @@ impl Supervisor {
     pub fn poll(&mut self, plan: &Plan, system: System, cx: &Context<'_>, effects: &mut dyn Effects) {
         self.obstacle = match system {
             System::ShuttingDown => Some(Obstacle::ShuttingDown),
-            System::Up if cx.gate_open => (!cx.disks_ok).then_some(Obstacle::NoDisk),
+            System::Up if !cx.disks_ok => Some(Obstacle::NoDisk),
+            System::Up if cx.gate_open => None,
             System::Up | System::Booting => Some(Obstacle::Booting),
         };
         let abandons = self.poll_lease(cx, effects);

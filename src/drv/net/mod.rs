@@ -2,5 +2,5 @@
 
 pub mod neighbours;
 pub mod ping;
-pub(crate) mod rtnetlink;
+pub mod rtnetlink;
 pub(crate) mod udp;

@@ -10,7 +10,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
 
 use super::ping;
-use crate::drv::os::boot::Interface;
+use super::rtnetlink::Interface;
 use crate::drv::sys;
 
 const ARP: u16 = 0x0806;
@@ -36,8 +36,9 @@ pub struct Claim {
     pub interface: Interface,
     /// The address.
     pub ip: IpAddr,
-    /// A switch doing proxy ARP/ND (recommended by RFC 9161) still has this machine's entry from before a reboot.
-    remembered: Cell<bool>,
+    /// Answers with the MAC address of this interface come from no copy. Either a switch doing proxy ARP/ND (RFC
+    /// 9161) has an entry from before a reboot, or the probes come back through another card and are answered here.
+    hears_itself: Cell<bool>,
 }
 
 impl AsFd for Claim {
@@ -52,7 +53,7 @@ impl Claim {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let socket = rustix::net::socket_with(AddressFamily::PACKET, SocketType::RAW, flags, None)?;
         sys::bind_to_interface(socket.as_fd(), interface.index, if ip.is_ipv4() { ARP } else { IPV6 })?;
-        Ok(Claim { socket, interface: interface.clone(), ip, remembered: Cell::new(false) })
+        Ok(Claim { socket, interface: interface.clone(), ip, hears_itself: Cell::new(false) })
     }
 
     /// Lets the kernel drop most frames that cannot be claims, for a socket that stays open on a busy machine.
@@ -91,13 +92,21 @@ impl Claim {
         for _ in 0..FRAMES_PER_POLL {
             let Ok((length, _)) = rustix::net::recv(&self.socket, &mut frame, RecvFlags::empty()) else { break };
             match owner_in(&frame[..length.min(FRAME_BYTES_MAX)], self.ip) {
+                None if self.is_own_probe(&frame) => self.hears_itself.set(true),
                 None | Some(AZURE) => {}
                 Some(mac) if interfaces.iter().all(|interface| interface.mac != mac) => return Some(mac),
+                // Another card of this machine answers for all its addresses.
+                Some(mac) if mac != self.interface.mac => {}
                 Some(mac) if frame.starts_with(&EVERYBODY) => clone = Some(mac),
-                Some(_) => self.remembered.set(true),
+                Some(_) => self.hears_itself.set(true),
             }
         }
-        clone.filter(|_| !self.remembered.get())
+        clone.filter(|_| !self.hears_itself.get())
+    }
+
+    fn is_own_probe(&self, frame: &[u8]) -> bool {
+        let IpAddr::V4(ip) = self.ip else { return false };
+        frame.starts_with(&arp(self.interface.mac, EVERYBODY, Ipv4Addr::UNSPECIFIED, ip))
     }
 
     /// Send errors are treated as frame loss.

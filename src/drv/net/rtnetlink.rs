@@ -7,8 +7,6 @@ use std::os::fd::OwnedFd;
 use rustix::net::netlink::SocketAddrNetlink;
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketType};
 
-use crate::drv::os::boot::Interface;
-
 // linux/netlink.h, linux/rtnetlink.h, linux/if_addr.h, linux/if.h
 const NLM_F_REQUEST: u16 = 1;
 const NLM_F_ACK: u16 = 4;
@@ -25,6 +23,8 @@ const RTM_DELADDR: u16 = 21;
 const RTM_GETADDR: u16 = 22;
 const IFLA_ADDRESS: u16 = 1;
 const IFLA_IFNAME: u16 = 3;
+const IFLA_MASTER: u16 = 10;
+const IFLA_PERM_ADDRESS: u16 = 54;
 const IFA_ADDRESS: u16 = 1;
 const IFA_LOCAL: u16 = 2;
 const IFA_CACHEINFO: u16 = 6;
@@ -74,12 +74,27 @@ pub fn remove_address(address: &Assigned) -> io::Result<()> {
     }
 }
 
+/// A network interface of this machine.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Interface {
+    /// Name, such as eth0.
+    pub name: String,
+    /// Interface index.
+    pub index: u32,
+    /// MAC address.
+    pub mac: [u8; 6],
+}
+
 /// An interface and its state.
 pub struct Link {
     /// The interface. Its MAC address is zero if it has none.
     pub interface: Interface,
     /// The interface is up and has a carrier.
     pub carrier: bool,
+    /// The MAC address that the card came with, which a bond replaces. Linux reports it from 5.6 on.
+    pub permanent_mac: Option<[u8; 6]>,
+    /// It is a port of a bond or a bridge, or the virtual function below a card of Hyper-V.
+    pub has_master: bool,
 }
 
 /// An address of an interface.
@@ -101,9 +116,13 @@ pub fn links() -> io::Result<Vec<Link>> {
     dump(RTM_GETLINK, IFINFOMSG_BYTES, |message| {
         let attributes = message.get(IFINFOMSG_BYTES..)?;
         let name = String::from_utf8_lossy(find(attributes, IFLA_IFNAME)?.strip_suffix(&[0])?).into_owned();
-        let mac = find(attributes, IFLA_ADDRESS).and_then(|mac| mac.try_into().ok()).unwrap_or_default();
-        let interface = Interface { name, index: u32_at(message, 4)?, mac };
-        Some(Link { interface, carrier: u32_at(message, 8)? & IFF_LOWER_UP != 0 })
+        let mac = |kind| find(attributes, kind).and_then(|mac| mac.try_into().ok());
+        Some(Link {
+            interface: Interface { name, index: u32_at(message, 4)?, mac: mac(IFLA_ADDRESS).unwrap_or_default() },
+            carrier: u32_at(message, 8)? & IFF_LOWER_UP != 0,
+            permanent_mac: mac(IFLA_PERM_ADDRESS),
+            has_master: find(attributes, IFLA_MASTER).is_some(),
+        })
     })
 }
 

@@ -3,8 +3,15 @@
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::os::fd::{AsFd, BorrowedFd};
 
+use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
+
 /// Datagrams read from one socket per turn, so that a flood cannot block the main loop.
 pub const DATAGRAMS_PER_TURN: usize = 256;
+
+/// Can this machine use the address now? An IPv6 address is of no use until the kernel has checked it for duplicates.
+pub fn is_local(ip: IpAddr) -> bool {
+    UdpSocket::bind((ip, 0)).is_ok()
+}
 
 /// A socket bound to one of this node's addresses.
 pub struct Socket {
@@ -18,11 +25,16 @@ pub struct Socket {
 }
 
 impl Socket {
-    /// Binds to the address.
-    pub fn bind(ip: IpAddr, port: u16) -> std::io::Result<Socket> {
-        let inner = UdpSocket::bind(SocketAddr::new(ip, port))?;
-        inner.set_nonblocking(true)?;
-        Ok(Socket { inner, family_v4: ip.is_ipv4(), from: None, send_errors: 0 })
+    /// Binds to the address. With `may_come_later` the machine need not have it yet.
+    pub fn bind(ip: IpAddr, port: u16, may_come_later: bool) -> std::io::Result<Socket> {
+        let family = if ip.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+        let socket = rustix::net::socket_with(family, SocketType::DGRAM, flags, None)?;
+        // The option serves IPv6 too. If it stayed on, IPv6 would send from an address that the machine lacks.
+        sockopt::set_ip_freebind(&socket, may_come_later)?;
+        rustix::net::bind(&socket, &SocketAddr::new(ip, port))?;
+        sockopt::set_ip_freebind(&socket, false)?;
+        Ok(Socket { inner: socket.into(), family_v4: ip.is_ipv4(), from: None, send_errors: 0 })
     }
 
     /// True if this socket can send to addresses of this family.

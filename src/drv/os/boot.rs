@@ -1,4 +1,4 @@
-//! Tasks of PID 1 before the agent can start: file systems, kernel modules, network interfaces, device names.
+//! Tasks of PID 1 before the agent can start: file systems, kernel modules, device names.
 
 use std::fs;
 use std::io;
@@ -87,42 +87,6 @@ pub fn cmdline_value<'a>(cmdline: &'a str, name: &str) -> Option<&'a str> {
     cmdline.split_ascii_whitespace().filter_map(|word| word.split_once('=')).find(|(n, _)| *n == name).map(|(_, v)| v)
 }
 
-/// An Ethernet interface of this machine.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Interface {
-    /// Name, such as eth0.
-    pub name: String,
-    /// Interface index.
-    pub index: u32,
-    /// MAC address.
-    pub mac: [u8; 6],
-}
-
-/// All interfaces in a directory like /sys/class/net except loopback, sorted by index.
-pub fn interfaces(dir: &str) -> Vec<Interface> {
-    let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
-    let mut found: Vec<Interface> = entries.flatten().filter_map(|entry| interface(&entry.path())).collect();
-    found.sort_by_key(|interface| interface.index);
-    found
-}
-
-fn interface(path: &Path) -> Option<Interface> {
-    let read = |file: &str| fs::read_to_string(path.join(file)).ok();
-    let mac = parse_mac(read("address")?.trim())?;
-    let index = read("ifindex")?.trim().parse().ok()?;
-    let name = path.file_name()?.to_str()?.to_owned();
-    (mac != [0; 6]).then_some(Interface { name, index, mac })
-}
-
-fn parse_mac(text: &str) -> Option<[u8; 6]> {
-    let mut mac = [0; 6];
-    let mut parts = text.split(':');
-    for byte in &mut mac {
-        *byte = u8::from_str_radix(parts.next()?, 16).ok()?;
-    }
-    parts.next().is_none().then_some(mac)
-}
-
 /// The ways to name a device in the configuration and on the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DeviceName<'a> {
@@ -208,22 +172,6 @@ mod tests {
         let cmdline = "console=ttyS0 quorate.node=3 xquorate.node=4 quiet";
         assert_eq!(cmdline_value(cmdline, "quorate.node"), Some("3"));
         assert_eq!(cmdline_value(cmdline, "quiet"), None);
-    }
-
-    #[test]
-    fn interfaces_except_loopback_are_found_with_their_mac() {
-        let root = std::env::temp_dir().join(format!("quorate-net-{}", std::process::id()));
-        for (name, index, mac) in
-            [("eth1", "3", "52:54:00:00:00:02"), ("eth0", "2", "52:54:00:00:00:01"), ("lo", "1", "00:00:00:00:00:00")]
-        {
-            fs::create_dir_all(root.join(name)).unwrap();
-            fs::write(root.join(name).join("ifindex"), index).unwrap();
-            fs::write(root.join(name).join("address"), format!("{mac}\n")).unwrap();
-        }
-        let found = interfaces(root.to_str().unwrap());
-        assert_eq!(found.len(), 2);
-        assert_eq!((found[0].name.as_str(), found[0].mac[5]), ("eth0", 1));
-        fs::remove_dir_all(&root).unwrap();
     }
 
     #[test]

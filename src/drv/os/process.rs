@@ -3,6 +3,7 @@
 
 use std::fmt;
 use std::fs;
+use std::io::Read;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -193,6 +194,13 @@ pub fn reap(pid: Pid) -> Option<Option<i32>> {
     Some(status.exit_status())
 }
 
+/// True if SELinux has this process in the kernel's domain, as it has all that are older than its policy.
+pub fn is_in_kernel_domain() -> bool {
+    let mut context = [0u8; 128];
+    let read = fs::File::open("/proc/self/attr/current").and_then(|mut file| file.read(&mut context));
+    read.is_ok() && context.split(|byte| b":\0".contains(byte)).nth(2) == Some(b"kernel_t")
+}
+
 /// CPU time used by this process.
 pub fn cpu_ms() -> u64 {
     let used = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
@@ -203,7 +211,7 @@ pub fn cpu_ms() -> u64 {
 pub fn resident_bytes() -> Option<u64> {
     let mut text = [0u8; 128];
     let mut file = fs::File::open("/proc/self/statm").ok()?;
-    let length = std::io::Read::read(&mut file, &mut text).ok()?;
+    let length = file.read(&mut text).ok()?;
     let pages: u64 = core::str::from_utf8(&text[..length]).ok()?.split_ascii_whitespace().nth(1)?.parse().ok()?;
     Some(pages * rustix::param::page_size() as u64)
 }

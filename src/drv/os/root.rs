@@ -15,6 +15,11 @@ pub fn is_initramfs() -> io::Result<bool> {
     Ok(kind == RAMFS || kind == TMPFS)
 }
 
+/// True between the move of /sys to the real root and [`follow`].
+pub fn is_being_left() -> bool {
+    stat("/sys/kernel").is_err()
+}
+
 /// Enters the root file system mounted over the current one. False if there is none yet.
 ///
 /// switch_root changes the root of PID 1 only. For other processes `/` remains the initramfs, which is empty by then,

@@ -62,6 +62,7 @@ impl Display for WithNames<'_, Trace> {
             }
             Trace::CannotFence => f.write_str("Could not prove its victims fenced in time; another node will try."),
             Trace::QdiskUp => f.write_str("Using the quorum disk."),
+            Trace::QdiskAwaitsKey => write!(f, "Not using the quorum disk yet: {}.", SlotRefused { shares_lun: true }),
             Trace::QdiskLost(DiskError::Conflict) => {
                 write!(f, "Stopped using the quorum disk: {}.", SlotRefused { shares_lun })
             }
@@ -153,7 +154,7 @@ impl Display for WithNames<'_, Trace> {
             Trace::Leaving => f.write_str("Ready to leave; waiting for a view without this node."),
             Trace::Left(view) => write!(f, "Left the cluster with view {}.", view.number()),
             Trace::Excluded(view) => {
-                write!(f, "The others are evicting this node, unless they abandon view {}.", view.number())
+                write!(f, "The others go on without this node, unless they abandon view {}.", view.number())
             }
             Trace::SelfFence(why) => write!(f, "RESETTING THIS MACHINE: {}.", WithNames(snapshot, why)),
         }

@@ -166,7 +166,7 @@ impl Display for WithNames<'_, (ServiceId, NodeSet, Obstacle)> {
                 it if it is frozen, or `fence` that node if it is stuck"
             }
             Obstacle::StoppedHere => "stopped there by an operator while it had no quorum",
-            Obstacle::NoDisk => "a data disk does not answer; see `keys` there",
+            Obstacle::NoDisk => "it has no data disk, or one does not answer; see `keys` there",
             Obstacle::Failed(failure) => {
                 return write!(f, "{}; {}", WithNames(snapshot, (id, failure)), remedy(snapshot, id, failure));
             }

@@ -146,6 +146,12 @@ fn alarms(snapshot: &Snapshot<'_>, mut emit: impl FnMut(fmt::Arguments<'_>) -> f
             Count(times as usize, "time")
         ))?;
     }
+    if snapshot.agent.in_kernel_domain {
+        emit(format_args!(
+            "SELinux runs the agent as kernel_t, which may forbid it to start or stop anything. Run `quorate setup`, \
+             which lets systemd start the agent, and reboot this node"
+        ))?;
+    }
     for row in rows(snapshot) {
         for node in row.tainted().iter().filter(|node| row.stranded(*node).is_some()) {
             emit(format_args!(

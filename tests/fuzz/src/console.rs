@@ -67,6 +67,7 @@ pub fn with_snapshot<T>(
         old_key: quorate::base::NodeSet::EMPTY,
         mismatches: &[],
         is_init: true,
+        in_kernel_domain: false,
         refused_config: None,
         emulated,
     };

@@ -2,6 +2,7 @@
 
 mod access;
 pub mod apply;
+mod boot;
 mod early;
 mod first_process;
 mod hooks;

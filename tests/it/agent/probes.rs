@@ -10,7 +10,8 @@ use quorate::agent::probes::Probes;
 use quorate::config::{Heuristic, Probe, Qdisk};
 use quorate::drv::net::neighbours::Claim;
 use quorate::drv::net::ping::ping;
-use quorate::drv::os::{boot, program};
+use quorate::drv::net::rtnetlink;
+use quorate::drv::os::program;
 use quorate::drv::probe;
 use quorate::heuristics::{Line, Outcome, State};
 use rustix::io::Errno;
@@ -117,7 +118,7 @@ fn the_owner_of_an_address_is_found() {
         assert!(Command::new("ip").args(args.split(' ')).status().unwrap().success(), "ip {args}");
     };
     let owner = |name: &str, address: &str, timeout| {
-        let interfaces = boot::interfaces(probe::INTERFACES);
+        let interfaces: Vec<_> = rtnetlink::links().unwrap().into_iter().map(|link| link.interface).collect();
         let interface = |name: &str| interfaces.iter().find(|interface| interface.name == name).unwrap().clone();
         let (own, begun) = ([interface(name)], Instant::now());
         let claim = Claim::new(&own[0], address.parse().unwrap()).unwrap();

@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::support::dir::TestDir;
 use crate::support::namespace::inside;
 
-const SETUP: &str = "setup n1 n2 n3 --service web:/srv/web --start later";
+const SETUP: &str = "setup n1 n2 n3 --service web:/srv/web --no-lvm --start later";
 
 struct Machines(TestDir);
 

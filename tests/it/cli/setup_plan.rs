@@ -133,6 +133,12 @@ fn files_and_commands_are_as_recorded() {
     for (changes, arguments) in [
         ("23 -quorate; * +lacks mkfs.gfs2; * +router 10.0.0.254; * +hypervisor microsoft", ""),
         (
+            "off; * +azure; * +late SELinux; * +unlabelled; * +runs firewalld; * +runs corosync; 2 -quorate; \
+             * +lacks lvm; * +lacks apt-get; 2 +lacks dnf; 1 +address 10.2.0.1/24 eth1 52:54:00:00:01:01 static; \
+             2 +address 10.2.0.2/24 eth1 52:54:00:00:01:02 static",
+            "--service web:/srv/web --xfs --address 10.0.0.50/24 --package q.rpm --second-network 10.0.0.0/24",
+        ),
+        (
             "running; off; fresh; fresh; formatted; edit id = 3 -> id = 6; 3 -mac; 3 +address 10.0.0.3/24 eth0 \
              52:54:00:00:00:99 static",
             "n4",

@@ -438,6 +438,7 @@ impl Names {
             Trace::GateOpened(id) => format!("opens its gate in {}", self.view(id)),
             Trace::Quorate => "has quorum".into(),
             Trace::Inquorate { have, need } => format!("lost quorum: {have} of {need} votes"),
+            Trace::QdiskAwaitsKey => "needs a key for the quorum disk".into(),
             Trace::QdiskUp => "uses the quorum disk".into(),
             Trace::QdiskLost(error) => format!("cannot use the quorum disk: {}", disk_error(error)),
             Trace::QdiskAdopted => "adopted the quorum disk".into(),

@@ -207,6 +207,7 @@ pub fn every_trace() -> Ring<AgentEvent> {
         Trace::Inquorate { have: 4, need: 5 },
         Trace::CannotFence,
         Trace::QdiskUp,
+        Trace::QdiskAwaitsKey,
         Trace::QdiskLost(DiskError::Io),
         Trace::QdiskLost(DiskError::Conflict),
         Trace::QdiskFault(HeaderFault::NotAQdisk),
@@ -359,6 +360,7 @@ pub fn with_plocks<T>(
         old_key: quorate::base::NodeSet::EMPTY,
         mismatches: &[],
         is_init: true,
+        in_kernel_domain: false,
         refused_config: None,
         emulated: false,
     };

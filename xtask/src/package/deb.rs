@@ -26,7 +26,7 @@ pub struct Deb {
 }
 
 /// The modification time of all files, fixed for reproducible packages.
-const TIME: &str = "1700000000";
+pub(super) const TIME: &str = "1700000000";
 /// The path of the binary.
 const BINARY: &str = "usr/sbin/quorate";
 /// The path of the documentation.
@@ -43,7 +43,7 @@ impl Deb {
 }
 
 /// Builds the binary and both packages. Returns their paths.
-fn both(dir: &Path) -> Result<[PathBuf; 2]> {
+pub(super) fn both(dir: &Path) -> Result<[PathBuf; 2]> {
     let path = |name: &str, machine: &str| dir.join(format!("{name}_{}_{machine}.deb", env!("CARGO_PKG_VERSION")));
     let (agent, page) = (path("quorate", "amd64"), path("cockpit-quorate", "all"));
     write(&build::binary()?, &agent)?;

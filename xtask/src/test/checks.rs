@@ -8,7 +8,7 @@ use fs_err as fs;
 
 use super::results::{self, Count};
 use crate::build::{self, BINARY_BYTES_MAX};
-use crate::package::deb;
+use crate::package::{deb, rpm};
 use crate::{apt, process};
 
 /// Simulated clusters for each commit: a minute or two on two cores.
@@ -104,7 +104,7 @@ fn binary(_: bool) -> Result<Count> {
     let bytes = fs::metadata(build::binary()?)?.len();
     println!("{bytes} bytes, at most {BINARY_BYTES_MAX}");
     ensure!(bytes <= BINARY_BYTES_MAX, "the static binary has {bytes} bytes, above {BINARY_BYTES_MAX}");
-    deb::lint().map(|()| Count::ONE)
+    deb::lint().and(rpm::lint()).map(|()| Count::ONE)
 }
 
 /// Made of the commit, so that each one is tried with seeds of its own, and the same ones whenever it is tried again. 1

@@ -123,7 +123,13 @@ impl Qdisk {
                 self.read(cx, Some(version), step);
             }
             (_, Ok(())) => {}
-            (_, Err(error)) => self.failed(error, step),
+            (_, Err(error)) => {
+                let is_expected = error == DiskError::Conflict && cx.settings.shares_lun && self.last_good_ms.is_none();
+                if is_expected && self.error.replace(error).is_none() {
+                    step.trace(Trace::QdiskAwaitsKey);
+                }
+                self.failed(error, step);
+            }
         }
         if result != Err(DiskError::Conflict) {
             return Written::Done;

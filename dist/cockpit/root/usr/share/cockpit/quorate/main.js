@@ -57,8 +57,8 @@ const welcome = () => h("section.card.welcome",
 function failureNotice({ failure, source }) {
     if (failure.code === EXIT.noAgent) {
         return notice("bad", "No agent is running on this machine",
-            h("p", "The other nodes may still be working. A node that has left joins again when it reboots."),
-            hint(failure.message), source?.file && button("Continue setup", repair));
+            h("p", failure.message), hint("The other nodes may still be working."),
+            source?.file && button("Continue setup", repair));
     }
     return notice("bad", "The state of the cluster is unknown", h("p", failure.message));
 }

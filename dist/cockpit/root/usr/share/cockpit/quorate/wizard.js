@@ -21,7 +21,7 @@ export function wizard() {
         field("Cluster name", name, "It cannot be changed later."),
         field("Other machines", hosts,
             "As [user@]host. Root on this machine must reach them with ssh and without a password."),
-        field("Package (optional)", deb, "For machines without quorate. By default they get a copy of this machine's."),
+        field("Package (optional)", deb, "For machines without quorate. An installed .deb is copied; name an .rpm."),
     ], "Next", async back => {
         const given = ["--name", name.value.trim(), ...option("--package", deb.value.trim()), "--",
             ...words(hosts.value)];

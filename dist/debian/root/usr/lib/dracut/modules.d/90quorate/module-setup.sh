@@ -5,6 +5,7 @@
 check() {
     # shellcheck disable=SC2154
     [[ -s $dracutsysrootdir/etc/quorate/config ]] || return 1
+    [[ ! -e $dracutsysrootdir/etc/quorate/late-start ]] || return 1
     require_binaries /usr/sbin/quorate modprobe
 }
 
@@ -30,12 +31,12 @@ installkernel() {
 }
 
 install() {
-    local program
+    local file program
     inst_binary /usr/sbin/quorate
     inst_simple /usr/lib/quorate/start
-    inst_simple /etc/quorate/config
-    [[ ! -f $dracutsysrootdir/etc/quorate/modules ]] || inst_simple /etc/quorate/modules
-    [[ ! -f $dracutsysrootdir/etc/quorate/allowed ]] || inst_simple /etc/quorate/allowed
+    for file in config modules allowed no-watchdog; do
+        [[ ! -f $dracutsysrootdir/etc/quorate/$file ]] || inst_simple /etc/quorate/$file
+    done
     for program in "$dracutsysrootdir"/etc/quorate/programs/*; do
         [[ ! -x $program ]] || inst "${program#"$dracutsysrootdir"}"
     done

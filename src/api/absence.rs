@@ -1,0 +1,23 @@
+//! Why no agent answers. An agent that waits for its machine, or that could not start, leaves a note beside its socket.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// The note of the agent with this socket. It has one sentence for people.
+pub fn note(socket: &Path) -> PathBuf {
+    socket.with_added_extension("note")
+}
+
+/// The reason and the way out.
+pub(super) fn reason(socket: &Path) -> String {
+    if let Ok(note) = fs::read_to_string(note(socket)) {
+        return format!("the agent has not started: {note}");
+    }
+    let cmdline = fs::read_to_string("/proc/cmdline").unwrap_or_default();
+    if cmdline.split_ascii_whitespace().any(|word| word == "quorate=off") {
+        return "no agent is running, because this machine was booted with quorate=off; boot without it".into();
+    }
+    "no agent is running on this machine. A node that has left joins again with its next boot; \
+     `journalctl -t quorate` shows why an agent has ended; `quorate setup` makes a new cluster"
+        .into()
+}

@@ -1,0 +1,62 @@
+//! Builds the rpm packages from the contents of the Debian packages, by dist/quorate.spec.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::Result;
+use argh::FromArgs;
+use fs_err as fs;
+
+use super::deb;
+use crate::{apt, paths, process};
+
+/// Build the rpm packages quorate and cockpit-quorate.
+#[derive(FromArgs)]
+#[argh(subcommand, name = "rpm")]
+pub struct Rpm {
+    /// output directory (default: the lab's subdirectory of the target directory)
+    #[argh(option)]
+    out: Option<PathBuf>,
+}
+
+impl Rpm {
+    pub fn run(self) -> Result<()> {
+        both(&self.out.unwrap_or_else(paths::lab))?.iter().for_each(|rpm| println!("{}", rpm.display()));
+        Ok(())
+    }
+}
+
+/// Builds the binary and both packages. Returns their paths.
+pub fn both(dir: &Path) -> Result<[PathBuf; 2]> {
+    apt::ensure_program("/usr/bin/rpmbuild", "rpm")?;
+    let (scratch, dist, version) = (tempfile::tempdir()?, paths::workspace().join("dist"), env!("CARGO_PKG_VERSION"));
+    let top = scratch.path();
+    fs::create_dir(top.join("trees"))?;
+    for (deb, tree) in deb::both(top)?.iter().zip(["trees/agent", "trees/page"]) {
+        process::output(Command::new("dpkg-deb").arg("--raw-extract").arg(deb).arg(top.join(tree)))?;
+    }
+    let mut spec = fs::read_to_string(dist.join("quorate.spec"))?.replace("@VERSION@", version);
+    for name in ["postinst", "prerm", "postrm"] {
+        let script = fs::read_to_string(dist.join("debian/DEBIAN").join(name))?.replace('%', "%%");
+        // Like Debian's helper, an upgrade keeps a unit disabled. rpm counts the installed versions.
+        let script = script.replace("deb-systemd-helper", "[ $versions != 1 ] || systemctl");
+        spec = spec.replace(&format!("@{name}@"), &script.replace("deb-systemd-invoke", "systemctl"));
+    }
+    fs::write(top.join("spec"), spec)?;
+    fs::create_dir_all(dir)?;
+    let mut build = Command::new("rpmbuild");
+    build.arg("-bb").arg(top.join("spec")).env("SOURCE_DATE_EPOCH", deb::TIME);
+    for (name, path) in [("_topdir", top), ("_dbpath", top), ("_rpmdir", &std::path::absolute(dir)?)] {
+        build.arg(format!("--define={name} {}", path.display()));
+    }
+    process::output(&mut build)?;
+    let names = [("quorate", "x86_64"), ("cockpit-quorate", "noarch")];
+    Ok(names.map(|(name, machine)| dir.join(format!("{name}-{version}-1.{machine}.rpm"))))
+}
+
+/// Builds both packages, and fails if rpmlint finds an error in them.
+pub fn lint() -> Result<()> {
+    apt::ensure_for_packages()?;
+    let filters = paths::workspace().join("dist/rpmlint.toml");
+    process::run(Command::new("rpmlint").arg("--config").arg(filters).args(both(&paths::lab())?))
+}
