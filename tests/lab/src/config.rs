@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use argh::FromArgs;
-use quorate::base::ClusterId;
+use quorate::base::{ClusterId, mac};
 use quorate::cli::disk::qdisk::{FormatCommand, Wanted, format};
 use quorate::config::build::LAB_TIMING;
 use quorate::config::{Cluster, TIMING, Timing, Workload, check, defaults};
@@ -150,6 +150,15 @@ impl Config {
     /// Sets the wait for the queued writes of a fenced node; `None` leaves it to the agent.
     pub fn with_drain_ms(mut self, drain_ms: Option<u32>) -> Self {
         self.cluster.fencing.drain_ms = drain_ms;
+        self
+    }
+
+    /// Gives each agent the card with its node's MAC address.
+    pub fn with_own_cards(mut self) -> Self {
+        for node in &mut self.cluster.nodes {
+            let card = node.mac.and_then(|address| mac::text(address).to_string().parse().ok());
+            node.interfaces = card.into_iter().collect();
+        }
         self
     }
 

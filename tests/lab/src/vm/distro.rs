@@ -46,6 +46,10 @@ pub struct Installed {
     pub initrd_bytes: (u64, u64),
 }
 
+/// The Debian of the lab, unless a scenario is given another: 13.
+pub const SUITE: &str = "trixie";
+/// The scenarios with servers name PostgreSQL 15 and use the syntax of Pacemaker 2, which Debian 12 has.
+const SERVERS_SUITE: &str = "bookworm";
 /// The mount point of the shared file system.
 pub const MOUNT_POINT: &str = "/storage";
 /// The file to which the service on the shared file system writes, without the node's name.
@@ -80,7 +84,7 @@ update-initramfs -u
 ";
 /// The administrator's systemd units.
 const UNITS: &str = "etc/systemd/system";
-/// Lockspace for the system, and for the logs in an overlay.
+/// Room for the system, and for the logs in an overlay.
 const DISK_MIB: u32 = 2048;
 
 /// Replaces the login. It evaluates each line of the console, as the lab's own guests do.
@@ -98,9 +102,16 @@ const SERVICE_UNIT: &str = "[Unit]\nDescription=Service on the shared storage\nR
     ExecStartPost=/bin/sh -c 'echo \"@SERVES@\" > /dev/console'\n";
 
 /// Installs Debian with this cluster's configuration, and with the file system of this label in /etc/fstab.
-pub fn install(tool: Tool, config: &Config, label: &str, board: &Board, run: &RunDir) -> Result<Installed> {
+pub fn install(
+    suite: &str,
+    tool: Tool,
+    config: &Config,
+    label: &str,
+    board: &Board,
+    run: &RunDir,
+) -> Result<Installed> {
     apt::ensure_for_systems()?;
-    let tree = Tree::unpack(&base(tool)?, run)?;
+    let tree = Tree::unpack(&base(suite, tool)?, run)?;
     tree.add_agent(config, board)?;
     let options = "noatime,_netdev,nofail,x-systemd.requires=quorate-active.target";
     tree.run(&format!("mkdir {MOUNT_POINT} && echo 'LABEL={label} {MOUNT_POINT} gfs2 {options} 0 0' >> /etc/fstab"))?;
@@ -119,20 +130,20 @@ pub struct Tree {
 impl Tree {
     /// A system with LVM, Apache, PostgreSQL and Pacemaker. No server is enabled.
     pub fn with_servers(run: &RunDir) -> Result<Self> {
-        Self::with_second_shell("servers", ADD_SERVERS, run)
+        Self::with_second_shell(SERVERS_SUITE, "servers", ADD_SERVERS, run)
     }
 
     /// The system that this script installs, with a shell on its second serial line.
-    pub fn with_second_shell(name: &str, script: &str, run: &RunDir) -> Result<Self> {
-        let tree = Self::extended(name, script, run)?;
+    pub fn with_second_shell(suite: &str, name: &str, script: &str, run: &RunDir) -> Result<Self> {
+        let tree = Self::extended(suite, name, script, run)?;
         tree.add_unit("lab-second-shell.service", &SHELL_UNIT.replace("ttyS0", "ttyS1"))?;
         Ok(tree)
     }
 
     /// The smallest system after this script has run in it. The result is cached under the name.
-    pub fn extended(name: &str, script: &str, run: &RunDir) -> Result<Self> {
+    pub fn extended(suite: &str, name: &str, script: &str, run: &RunDir) -> Result<Self> {
         apt::ensure_for_systems()?;
-        Self::unpack(&cached(name, |tree| extend(tree, script))?, run)
+        Self::unpack(&cached(suite, name, |tree| extend(suite, tree, script))?, run)
     }
 
     fn unpack(archive: &Path, run: &RunDir) -> Result<Self> {
@@ -149,11 +160,12 @@ impl Tree {
         Ok(tree)
     }
 
-    /// Installs our package and the configuration, and puts both into the initramfs.
+    /// Installs our package and the configuration, and puts both into the initramfs. These systems configure no
+    /// network, so the card is given to the agent.
     pub fn add_agent(&self, config: &Config, board: &Board) -> Result<()> {
         fs::copy(deb::package()?, self.root.join("quorate.deb"))?;
         self.run("dpkg --install /quorate.deb && rm /quorate.deb")?;
-        self.add_file("etc/quorate/config", 0o600, config.blob()?)?;
+        self.add_file("etc/quorate/config", 0o600, config.clone().with_own_cards().blob()?)?;
         if let Some(watchdog) = &board.watchdog {
             self.run(&format!("echo {} >> /etc/quorate/modules", watchdog.module))?;
         }
@@ -194,12 +206,19 @@ impl Tree {
     }
 
     /// Writes a disk that GRUB boots, so that each VM uses the initramfs that it has last built. Needs grub-pc-bin.
+    /// `grub-editenv /boot/lab.env set word=A word2=B` adds to the command line of the next boots.
     pub fn into_disk_with_grub(self, board: &Board, run: &RunDir) -> Result<Installed> {
         // Clearing pages and animating the console are slow under emulation.
         let args = board.command_line(&["init_on_alloc=0 systemd.show_status=error".into()]);
-        let script = format!("search.file /vmlinuz root\nlinux /vmlinuz {args}\ninitrd /initrd.img\nboot\n");
+        let script = format!(
+            "search.file /vmlinuz root\nload_env -f /boot/lab.env\nlinux /vmlinuz {args} $word $word2\n\
+             initrd /initrd.img\nboot\n"
+        );
         self.add_file("boot/lab.cfg", 0o644, script)?;
-        self.run("grub-mkimage -O i386-pc -p / -c /boot/lab.cfg -o /boot/lab.img biosdisk ext2 search_fs_file linux")?;
+        self.run(
+            "cd /boot && grub-editenv lab.env create && \
+             grub-mkimage -O i386-pc -p / -c lab.cfg -o lab.img biosdisk ext2 search_fs_file loadenv linux",
+        )?;
         let grub = run.file("debian.grub");
         fs::copy(self.root.join("boot/lab.img"), &grub)?;
         self.write(grub, None, run)
@@ -215,20 +234,20 @@ impl Tree {
 }
 
 /// The archive of a fresh system without our package.
-fn base(tool: Tool) -> Result<PathBuf> {
-    cached(tool.name(), |tree| match tool {
+fn base(suite: &str, tool: Tool) -> Result<PathBuf> {
+    cached(suite, tool.name(), |tree| match tool {
         Tool::InitramfsTools => {
             let mut command = Command::new("/usr/sbin/debootstrap");
-            command.args(["--variant=minbase", &format!("--include={PACKAGES}"), &apt::suite()?]);
+            command.args(["--variant=minbase", &format!("--include={PACKAGES}"), suite]);
             process::run(command.arg(tree).arg(apt::mirror()))
         }
-        Tool::Dracut => extend(tree, ADD_DRACUT),
+        Tool::Dracut => extend(suite, tree, ADD_DRACUT),
     })
 }
 
 /// Unpacks the smallest system, and runs a script in it that installs more.
-fn extend(tree: &Path, script: &str) -> Result<()> {
-    untar(&base(Tool::InitramfsTools)?, tree)?;
+fn extend(suite: &str, tree: &Path, script: &str) -> Result<()> {
+    untar(&base(suite, Tool::InitramfsTools)?, tree)?;
     fs::copy("/etc/resolv.conf", tree.join("etc/resolv.conf"))?;
     inside(tree, &format!("set -e; export DEBIAN_FRONTEND=noninteractive; apt-get update; {script}"))
 }
@@ -239,8 +258,8 @@ fn untar(archive: &Path, tree: &Path) -> Result<()> {
 }
 
 /// The archive of the system that `create` installs. It is kept in the cache under this name.
-fn cached(name: &str, create: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
-    let wanted = paths::cache()?.join(format!("debian-{}-{name}.tar", apt::suite()?));
+fn cached(suite: &str, name: &str, create: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
+    let wanted = paths::cache()?.join(format!("debian-{suite}-{name}.tar"));
     if wanted.exists() {
         return Ok(wanted);
     }

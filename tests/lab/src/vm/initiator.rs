@@ -60,6 +60,14 @@ impl Disk {
         vm.add(&["-device", &disk]);
     }
 
+    /// Lets the guest's own initiator reach the disk, from 10.0.2.15 on the card enp0s16. The serial number of the
+    /// machine has the portal and the name of the target.
+    pub fn offer(&self, vm: &mut Vm) {
+        let port = self.portal.rsplit(':').next().unwrap_or_default();
+        vm.add(&["-netdev", "user,id=san,ipv6=off", "-device", "virtio-net-pci,netdev=san,addr=0x10"]);
+        vm.add(&["-smbios", &format!("type=1,serial=10.0.2.2:{port} {}", self.iqn)]);
+    }
+
     /// Detaches the disk from a running VM.
     pub fn unplug(&self, vm: &Vm) -> Result<()> {
         vm.qmp("device_del", json!({ "id": format!("disk-{}", self.name) })).map(drop)

@@ -58,6 +58,10 @@ pub struct LabOptions {
     pub two_paths: bool,
     /// An installed system that the nodes boot in place of our image.
     pub installed: Option<Installed>,
+    /// QEMU attaches no disk to that system. It has a card that leads to the target, and logs in by itself.
+    pub own_initiator: bool,
+    /// Each node has a second card on its port of the switch.
+    pub two_cards: bool,
 }
 
 impl Default for LabOptions {
@@ -75,6 +79,8 @@ impl Default for LabOptions {
             data_bytes: DATA_BYTES,
             two_paths: false,
             installed: None,
+            own_initiator: false,
+            two_cards: false,
         }
     }
 }
@@ -98,6 +104,7 @@ impl LabOptions {
     fn layout(&self) -> Result<Layout> {
         Ok(match &self.config {
             Some(config) if config.cluster()?.shares_lun() => Layout::OneLun,
+            None if self.own_initiator => Layout::Empty,
             None if self.installed.is_some() => Layout::WithSpare,
             _ => Layout::TwoLuns,
         })
@@ -258,7 +265,10 @@ impl Lab {
                     let host = format!("systemd.hostname={name}");
                     let mut vm = Vm::describe_system(&name, &board, system, &[host], accelerator, &run)?;
                     vm.add_line(&run.socket(&format!("{name}.shell")));
-                    attach_disks(&mut vm, &board, &disks);
+                    match options.own_initiator {
+                        true => disks[0].offer(&mut vm),
+                        false => attach_disks(&mut vm, &board, &disks),
+                    }
                     vm
                 }
                 (None, Some(firmware)) => {
@@ -273,7 +283,10 @@ impl Lab {
                     describe(&name, id, kernel, initrd, &[format!("quorate.node={chosen}")], &disks)
                 }
             };
-            vm.add_switched_nic(&board, id, &run);
+            match options.two_cards {
+                true => vm.add_switched_pair(&board, id, &run),
+                false => vm.add_switched_nic(&board, id, &run),
+            }
             let node = Node::new(vm, guest);
             if !extras.has_guest() {
                 return Ok(node);

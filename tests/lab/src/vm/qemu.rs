@@ -185,6 +185,17 @@ impl Vm {
         }
     }
 
+    /// Like [`Vm::add_switched_nic`], with a second card behind the same port, for a bond. The guest calls that one
+    /// enp0s17.
+    pub fn add_switched_pair(&mut self, board: &Board, node: u8, run: &RunDir) {
+        self.add(&["-netdev", &switch::backend(run, node), "-netdev", "hubport,id=uplink,hubid=0,netdev=wire"]);
+        let Some(device) = &board.network.device else { return };
+        for (id, mac) in [("nic", switch::mac(node)), ("spare", format!("52:54:00:00:01:{node:02x},addr=0x11"))] {
+            self.add(&["-netdev", &format!("hubport,id=to-{id},hubid=0")]);
+            self.add(&["-device", &format!("{device},netdev=to-{id},id={id},mac={mac}")]);
+        }
+    }
+
     /// Adds a second serial port, ttyS1 in the guest, connected to a socket.
     pub fn add_line(&mut self, socket: &Path) {
         self.add(&["-chardev", &format!("socket,id=line,path={},server=on,wait=off", socket.display())]);

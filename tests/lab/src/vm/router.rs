@@ -10,13 +10,16 @@ pub const MAC: [u8; 6] = [0x52, 0x54, 0, 0, 0, 0xfe];
 const ETHERNET_BYTES: usize = 14;
 const ARP: [u8; 2] = [0x08, 0x06];
 const IPV4: [u8; 2] = [0x08, 0x00];
+const VLAN: [u8; 2] = [0x81, 0x00];
 const ICMP: u8 = 1;
 const ECHO: u8 = 8;
 
 /// The reply to a frame; `None` if there is none.
 pub fn answer(frame: &[u8], answers_pings: bool) -> Option<Vec<u8>> {
-    let (head, body) = frame.split_at_checked(ETHERNET_BYTES)?;
-    let reply = match [head[12], head[13]] {
+    // The router is in every VLAN, and its reply has the same tag.
+    let tag_bytes = if frame.get(12..14)? == VLAN { 4 } else { 0 };
+    let (head, body) = frame.split_at_checked(ETHERNET_BYTES + tag_bytes)?;
+    let reply = match *head.last_chunk()? {
         ARP => arp(body)?,
         IPV4 if head[..6] == MAC && answers_pings => echo(body)?,
         _ => return None,

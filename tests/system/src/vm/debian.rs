@@ -52,7 +52,7 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     let files = RunDir::create()?;
     let name = format!("install Debian with {} and the package", tool.name());
     let system = story.step(&name, |story| {
-        let system = distro::install(tool, &config, &table, &Board::for_qemu(BOARD)?, &files)?;
+        let system = distro::install(&run.suite, tool, &config, &table, &Board::for_qemu(BOARD)?, &files)?;
         let (with, without) = system.initrd_bytes;
         story.saw(format_args!("the initramfs is {with} bytes, {without} without the agent"));
         story.figure(format_args!("{} additional bytes", with.saturating_sub(without)));

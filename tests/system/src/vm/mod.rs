@@ -149,6 +149,36 @@ pub const SCENARIOS: &[Scenario] = &[
         run: |run, story| setup::run(run, story, |story, admin| setup::operations::run(run, story, admin)),
     },
     Scenario {
+        name: "networks",
+        what: "cards, bonds, VLANs and bridges under three managers",
+        trials: Vec::new,
+        run: setup::guest::networks,
+    },
+    Scenario {
+        name: "own-card",
+        what: "a node with a card of its own joins in the initramfs",
+        trials: Vec::new,
+        run: setup::guest::own_card,
+    },
+    Scenario {
+        name: "open-iscsi",
+        what: "a service on LVM and open-iscsi; boots that go wrong",
+        trials: Vec::new,
+        run: setup::guest::open_iscsi,
+    },
+    Scenario {
+        name: "like-rhel",
+        what: "the same with dracut, NetworkManager, firewalld and rpm",
+        trials: Vec::new,
+        run: setup::guest::like_rhel,
+    },
+    Scenario {
+        name: "kvm-hosts",
+        what: "images on GFS2 beside a corosync",
+        trials: Vec::new,
+        run: setup::guest::kvm_hosts,
+    },
+    Scenario {
         name: "services",
         what: "Apache on two nodes with every kind of fault",
         trials: || names(&services::web::TRIALS),

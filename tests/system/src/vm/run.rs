@@ -4,9 +4,9 @@ use anyhow::Result;
 use argh::FromArgs;
 use quorate_guest::line::Lock;
 use quorate_lab::config::Config;
-use quorate_lab::vm::control;
 use quorate_lab::vm::lab::{Lab, LabOptions};
 use quorate_lab::vm::target::Kind;
+use quorate_lab::vm::{control, distro};
 use quorate_lab::watch::Watch;
 
 /// Run a scenario on real VMs and print each step. The exit code is 0 only if all checks pass.
@@ -24,6 +24,12 @@ pub struct Run {
     /// boot the kernel of this Debian suite: bookworm, trixie, trixie-backports; if repeated, the nodes take turns
     #[argh(option, long = "kernel")]
     pub kernels: Vec<String>,
+    /// the Debian suite of scenarios that install one, apart from the services: trixie (default) or bookworm
+    #[argh(option, default = "distro::SUITE.into()")]
+    pub suite: String,
+    /// setup only: the machines log in to the target with open-iscsi
+    #[argh(switch)]
+    pub open_iscsi: bool,
     /// use KVM even if the host has neither kvm_intel nor kvm_amd
     #[argh(switch)]
     pub kvm: bool,

@@ -3,8 +3,9 @@
 //! `== ` begins a step and `#` a comment. Any other line begins with the ids of its nodes, and goes on with:
 //!
 //! - `#` and a shell command, which must succeed on all of them;
+//! - `=` and one that must also print the same on all;
 //! - `?` and a shell command that is repeated until it succeeds;
-//! - `:` and an action of the hypervisor.
+//! - `:` and an action of the hypervisor, or `reboot`, which returns when the shell is back.
 
 use std::time::Duration;
 
@@ -14,8 +15,8 @@ use quorate_lab::vm::lab::{Lab, Which};
 
 use super::{Run, shell};
 
-/// The timeout for one line, which may include a boot.
-const DONE_WITHIN: Duration = Duration::from_secs(300);
+/// The timeout for one line, which may include a boot, or a whole `quorate setup`.
+const DONE_WITHIN: Duration = Duration::from_secs(900);
 
 /// The script that adds these packages to the smallest system.
 pub fn installing(packages: &str) -> String {
@@ -44,26 +45,42 @@ fn play(story: &Story, lab: &Lab, line: &str) -> Result<()> {
         (":", "kill") => ids.try_for_each(|id| lab.node(id).map(|node| node.kill())),
         (":", "pause") => ids.try_for_each(|id| lab.node(id)?.pause()),
         (":", "resume") => ids.try_for_each(|id| lab.node(id)?.resume()),
+        (":", "reboot") => reboot(story, lab, ids),
+        (":", "cut" | "mend") => ids.try_for_each(|id| lab.node(id)?.set_link(command == "mend")),
         (":", "unplug") => ids.try_for_each(|id| lab.unplug_disk(id, Which::Data)),
         (":", "plug") => ids.try_for_each(|id| lab.plug_disk(id, Which::Data)),
         ("?", _) => ids.try_for_each(|id| shell::wait_for(&shell::socket(lab, id), command, DONE_WITHIN)),
-        ("#", _) => run_on(story, lab, ids, command),
+        ("#", _) => run_on(story, lab, ids, command).map(drop),
+        ("=", _) => {
+            let printed = run_on(story, lab, ids, command)?;
+            ensure!(printed.iter().all(|text| *text == printed[0]), "`{command}` differs between the nodes");
+            Ok(())
+        }
         _ => bail!("bad line `{line}`"),
     }
 }
 
-/// Runs a command on these nodes at the same time. It must succeed on all.
-fn run_on(story: &Story, lab: &Lab, ids: impl Iterator<Item = u8>, command: &str) -> Result<()> {
+fn reboot(story: &Story, lab: &Lab, mut ids: impl Iterator<Item = u8> + Clone) -> Result<()> {
+    // The delay lets the shell answer first.
+    let command = "touch /run/old-boot; systemd-run -q --on-active=1 --timer-property=AccuracySec=1ms systemctl reboot";
+    run_on(story, lab, ids.clone(), command)?;
+    ids.try_for_each(|id| shell::wait_for(&shell::socket(lab, id), "[ ! -e /run/old-boot ]", DONE_WITHIN))
+}
+
+/// Runs a command on these nodes at the same time. It must succeed on all. Returns their outputs.
+fn run_on(story: &Story, lab: &Lab, ids: impl Iterator<Item = u8>, command: &str) -> Result<Vec<String>> {
     std::thread::scope(|scope| {
         let start = |id| {
             let socket = shell::socket(lab, id);
             (id, scope.spawn(move || shell::run(&socket, command, DONE_WITHIN)))
         };
+        let mut outputs = Vec::new();
         for (id, thread) in ids.map(start).collect::<Vec<_>>() {
             let (succeeded, printed) = thread.join().expect("a shell does not panic")?;
-            story.saw(printed);
+            story.saw(&printed);
             ensure!(succeeded, "`{command}` failed on node {id}");
+            outputs.push(printed);
         }
-        Ok(())
+        Ok(outputs)
     })
 }

@@ -140,6 +140,8 @@ pub enum Layout {
     OneLun,
     /// Two empty LUNs. The second is a spare of twice the size, which nodes see only when it is plugged in.
     WithSpare,
+    /// One empty LUN.
+    Empty,
 }
 
 impl Layout {
@@ -147,7 +149,7 @@ impl Layout {
     pub fn luns(self) -> &'static [u8] {
         match self {
             Self::TwoLuns | Self::WithSpare => &[0, 1],
-            Self::OneLun => &[0],
+            Self::OneLun | Self::Empty => &[0],
         }
     }
 }
@@ -201,6 +203,7 @@ impl Target {
         let mut luns = vec![lun(kind.first_lun(), "data", &first)];
         let [qdisk, data] = match layout {
             Layout::OneLun => first.partition(QDISK_PARTITION_BYTES)?,
+            Layout::Empty => [first.clone(), first],
             Layout::TwoLuns | Layout::WithSpare => {
                 let second = file("qdisk", if layout == Layout::TwoLuns { QDISK_BYTES } else { 2 * place.data_bytes })?;
                 luns.push(lun(kind.first_lun() + 1, "qdisk", &second));

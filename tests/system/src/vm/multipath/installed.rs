@@ -26,7 +26,8 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     let config = Config::load_with_services("two-node", TIMING)?.with_data_device("/dev/mapper/shared");
     let files = RunDir::create()?;
     let installed = Some(story.step("install Debian and the package", |_| {
-        let tree = Tree::with_second_shell("multipath", &transcript::installing("multipath-tools"), &files)?;
+        let tree =
+            Tree::with_second_shell(&run.suite, "multipath", &transcript::installing("multipath-tools"), &files)?;
         tree.add_file("etc/multipath.conf", 0o644, ALIAS)?;
         tree.add_agent(&config, &Board::for_qemu(BOARD)?)?;
         tree.into_disk(&files)

@@ -64,7 +64,7 @@ pub fn run(run: &Run, story: &mut Story, layout: Layout) -> Result<()> {
     let target = Target::start(run.target, layout, &place)?;
     let lun = |index: usize| format!("lun:{}", target.luns[index].number);
     let (data, qdisk) = match layout {
-        Layout::OneLun => (lun(0) + "-part2", lun(0) + "-part1"),
+        Layout::OneLun | Layout::Empty => (lun(0) + "-part2", lun(0) + "-part1"),
         Layout::TwoLuns | Layout::WithSpare => (lun(0), lun(1)),
     };
     let config = Config::load("two-node")?.with_writer()?;

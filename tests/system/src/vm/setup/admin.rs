@@ -21,7 +21,7 @@ pub const INTERRUPT: &str = "\x03";
 const SETTLED_WITHIN: Duration = Duration::from_secs(300);
 
 /// Configures host name and network as Debian's installer does.
-const INSTALLER: &str = "card=$(basename /sys/class/net/e*) && echo node@N@ >/etc/hostname && hostname node@N@ && \
+const INSTALLER: &str = "card=$(lab card) && echo node@N@ >/etc/hostname && hostname node@N@ && \
     sed -i 's/^10.0.0.@N@ /127.0.1.1 /' /etc/hosts && \
     printf '%s\\n' \"allow-hotplug $card\" \"iface $card inet static\" ' address 10.0.0.@N@/24' ' gateway 10.0.0.254' \
     >>/etc/network/interfaces && systemctl start ifup@$card";

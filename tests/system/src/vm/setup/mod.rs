@@ -1,10 +1,13 @@
 //! Machines with stock Debian and one empty shared disk become a cluster, by the commands of the documentation.
 
 mod admin;
+pub mod guest;
 pub mod mistakes;
 pub mod operations;
 mod page;
 mod terminal;
+
+use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use fs_err as fs;
@@ -35,10 +38,17 @@ echo "* $(cat /etc/ssh/ssh_host_ed25519_key.pub)" >/root/.ssh/known_hosts
 echo 127.0.0.1 localhost >/etc/hosts
 for n in 1 2 3 4; do echo 10.0.0.$n node$n; done >>/etc/hosts
 printf 'auto lo\niface lo inet loopback\n' >>/etc/network/interfaces
-rm /var/lib/dbus/machine-id
+rm -f /var/lib/dbus/machine-id
 truncate -s 0 /etc/machine-id /etc/resolv.conf
 echo 'Binary::apt::Dpkg::Progress-Fancy 0; Dpkg::Use-Pty 0; quiet 1;' >/etc/apt/apt.conf.d/lab
 apt-get -qq update
+# Under emulation each of these costs seconds at every boot.
+mkdir /etc/systemd/system-generators
+for name in debug getty gpt-auto hibernate-resume rc-local run ssh system-update sysv tpm2; do
+    ln -s /dev/null /etc/systemd/system-generators/systemd-$name-generator
+done
+systemctl -q mask ldconfig systemd-journal-catalog-update systemd-sysusers systemd-udev-load-credentials
+echo blacklist vga16fb >>/etc/modprobe.d/lab.conf
 "#;
 
 /// Boots three fresh machines, and runs a scenario on them.
@@ -48,13 +58,16 @@ pub fn run(
     scenario: impl FnOnce(&mut Story, &mut Admin<'_>) -> Result<()>,
 ) -> Result<()> {
     let files = RunDir::create()?;
-    let installed = Some(story.step("build the package and a disk with Debian", |_| stock_debian(&files))?);
+    let installed = Some(story.step("build the package and a disk with Debian", |_| stock_debian(run, &files))?);
     let options = LabOptions { board: BOARD.into(), data_bytes: DISK_BYTES, installed, ..run.options(MACHINES, None) };
-    let mut lab = Lab::prepare(&options)?;
+    let mut lab = Lab::prepare(&LabOptions { own_initiator: run.open_iscsi, ..options })?;
     let done = lab.run(|lab| {
         let mut admin = Admin::new(lab);
         story.step("three machines boot, without quorate and gfs2-utils", |_| {
             admin.install(&THREE)?;
+            for id in THREE.into_iter().filter(|_| run.open_iscsi) {
+                admin.check(id, "lab iscsi automatic")?;
+            }
             admin.check(1, "! command -v quorate mkfs.gfs2 && mv /opt/*.deb .")
         })?;
         let done = scenario(story, &mut admin);
@@ -67,12 +80,23 @@ pub fn run(
     run.finish(&mut lab, done)
 }
 
-fn stock_debian(files: &RunDir) -> Result<Installed> {
-    let package = deb::package()?;
-    let tree = Tree::extended("stock", include_str!("stock.sh"), files)?;
-    let name = package.file_name().context("the package is a file")?;
-    tree.add_file(&format!("opt/{}", name.display()), 0o644, fs::read(&package)?)?;
+fn stock_debian(run: &Run, files: &RunDir) -> Result<Installed> {
+    let (name, packages) = if run.open_iscsi { guest::WITH_ISCSI } else { ("stock", "") };
+    let tree = Tree::extended(&run.suite, name, &stock(packages), files)?;
     tree.add_unit("lab-terminal.service", terminal::UNIT)?;
+    into_disk(tree, &deb::package()?, files)
+}
+
+/// The script that installs a stock system with these further packages.
+fn stock(packages: &str) -> String {
+    format!("packages='{packages}'\n{}", include_str!("stock.sh"))
+}
+
+/// Writes the disk of a stock system, with our package in /opt.
+fn into_disk(tree: Tree, package: &Path, files: &RunDir) -> Result<Installed> {
+    let name = package.file_name().context("the package is a file")?;
+    tree.add_file(&format!("opt/{}", name.display()), 0o644, fs::read(package)?)?;
+    tree.add_file("usr/local/sbin/lab", 0o755, include_str!("lab.sh"))?;
     tree.add_file("tmp/prepare", 0o644, PREPARE)?;
     tree.run("sh /tmp/prepare")?;
     tree.into_disk_with_grub(&Board::for_qemu(BOARD)?, files)
@@ -87,7 +111,8 @@ pub fn first_cluster(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
     admin.follow(story, PAGE, "5. Reboot a node")?;
     story.step("its agent ran in the initramfs, and its network is complete", |story| {
         admin.check(2, "dmesg | sed /EXT4-fs/q | grep 'this is node 2' && ip route | grep default")?;
-        admin.check(2, "systemctl is-system-running --wait")?;
+        admin.check(2, "lab healthy && lab quiet -b -1").map(|output| story.saw(output))?;
+        admin.check(1, "lab healthy").map(|output| story.saw(output))?;
         admin.share_storage(story, &THREE)
     })?;
     admin.machine(3)?.pause()?;

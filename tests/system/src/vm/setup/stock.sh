@@ -1,9 +1,23 @@
 # Adds to the smallest system the parts of a standard installation that matter
-# to `quorate setup`, and removes gfs2-utils.
+# to `quorate setup`, and $packages. Removes gfs2-utils.
 printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d
 chmod +x /usr/sbin/policy-rc.d
+
+# The VMs build their initramfs again and again, which takes minutes under
+# emulation unless it is small.
+drivers='virtio_pci virtio_blk virtio_net virtio_scsi sd_mod crc32c_generic ext4'
+printf '%s\n' MODULES=list BUSYBOX=n COMPRESSLEVEL=1 RESUME=none \
+	>/etc/initramfs-tools/conf.d/lab
+printf '%s\n' $drivers >>/etc/initramfs-tools/modules
+mkdir -p /etc/dracut.conf.d
+printf '%s\n' hostonly=no "drivers=' $drivers '" 'compress="zstd -1"' \
+	"omit_dracutmodules=' btrfs crypt dbus dm i18n iscsi kernel-modules-extra kernel-network-modules lunmask \
+    lvm modsign net-lib network network-manager nvdimm qemu qemu-net resume systemd-networkd terminfo \
+    virtfs virtiofs '" \
+	>/etc/dracut.conf.d/lab.conf
+
 apt-get install -y --no-install-recommends openssh-server ifupdown nftables \
-	fdisk iputils-ping procps grub-pc-bin
+	fdisk iputils-ping procps grub-pc-bin $packages
 rm /usr/sbin/policy-rc.d
 apt-get purge -y gfs2-utils
 
@@ -15,16 +29,12 @@ apt-cache show --no-all-versions gfs2-utils |
 	sed 's|^Filename: .*/|Filename: ./|' >Packages
 echo 'deb [trusted=yes] file:/srv/mirror ./' >/etc/apt/sources.list
 
-# The VMs build their initramfs again and again, which takes minutes under
-# emulation unless it is small.
-printf '%s\n' MODULES=list BUSYBOX=n COMPRESSLEVEL=1 RESUME=none \
-	>/etc/initramfs-tools/conf.d/lab
-printf '%s\n' virtio_pci virtio_blk virtio_net virtio_scsi sd_mod \
-	crc32c_generic ext4 >>/etc/initramfs-tools/modules
-cd /usr/share/initramfs-tools/hooks
-rm dmsetup fsck keymap resume thermal
+# The root is a plain disk.
+for hook in dmsetup fsck keymap resume thermal iscsi lvm2 xfs; do
+	rm -f /usr/share/initramfs-tools/hooks/$hook /usr/share/initramfs-tools/conf-hooks.d/$hook
+done
 
-# They also boot and log in often: leave out what only costs time.
+# The VMs boot and log in often: leave out what only costs time.
 printf 'blacklist %s\n' kvm_amd ahci pcspkr psmouse i2c_i801 lpc_ich evdev \
 	button serio_raw qemu_fw_cfg >/etc/modprobe.d/lab.conf
 systemctl mask timers.target getty.target e2scrub_reap \
@@ -32,4 +42,4 @@ systemctl mask timers.target getty.target e2scrub_reap \
 	modprobe@efi_pstore dev-hugepages.mount dev-mqueue.mount \
 	sys-kernel-debug.mount sys-kernel-tracing.mount
 echo KexAlgorithms curve25519-sha256 >/etc/ssh/ssh_config.d/lab.conf
-update-initramfs -u
+command -v dracut || update-initramfs -u

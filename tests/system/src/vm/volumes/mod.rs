@@ -32,15 +32,19 @@ type = "ocfs2"
 pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     let config = run.target.suit(Config::load_with_services("three-node-no-qdisk", MORE_CONFIG)?).0;
     let files = RunDir::create()?;
-    let installed = Some(story.step("install Debian and the package", |_| install(&config, &files))?);
+    let installed = Some(story.step("install Debian and the package", |_| install(&run.suite, &config, &files))?);
     let options = run.options(3, Some(config));
     let lab = Lab::prepare(&LabOptions { board: BOARD.into(), data_bytes: DATA_BYTES, installed, ..options })?;
     transcript::run(run, story, lab, include_str!("steps.txt"))
 }
 
-fn install(config: &Config, files: &RunDir) -> Result<Installed> {
-    let tree =
-        Tree::with_second_shell("volumes", &transcript::installing("lvm2-lockd ocfs2-tools quota sqlite3"), files)?;
+fn install(suite: &str, config: &Config, files: &RunDir) -> Result<Installed> {
+    let tree = Tree::with_second_shell(
+        suite,
+        "volumes",
+        &transcript::installing("lvm2-lockd ocfs2-tools quota sqlite3"),
+        files,
+    )?;
     tree.add_file("usr/local/bin/work", 0o755, include_str!("work.py"))?;
     tree.add_agent(config, &Board::for_qemu(BOARD)?)?;
     tree.into_disk(files)

@@ -1,0 +1,69 @@
+//! quorate as a guest in systems that have networks, initiators and cluster software of their own. The text files in
+//! guest/ have the commands.
+
+use std::path::Path;
+
+use anyhow::Result;
+use quorate_lab::story::Story;
+use quorate_lab::vm::distro::Tree;
+use quorate_lab::vm::lab::{Lab, LabOptions};
+use xtask::package::{deb, rpm};
+use xtask::paths::{self, RunDir};
+
+use super::{BOARD, into_disk, stock};
+use crate::vm::{Run, transcript};
+
+/// The name of a system in the cache, and its packages.
+type System = (&'static str, &'static str);
+
+pub(super) const WITH_ISCSI: System = ("iscsi", "open-iscsi lvm2 xfsprogs kexec-tools");
+const WITH_NETWORKS: System = ("networks", "ifenslave bridge-utils network-manager corosync qemu-utils");
+const LIKE_RHEL: System = ("like-rhel", "open-iscsi lvm2 xfsprogs dracut network-manager firewalld rpm");
+/// The smallest xfs has 300 MiB.
+const DISK_BYTES: u64 = 400 << 20;
+
+/// Three network managers with four kinds of interface each.
+pub fn networks(run: &Run, story: &mut Story) -> Result<()> {
+    let mut steps = include_str!("guest/networks.txt").to_owned();
+    for manager in ["ifupdown", "NetworkManager", "networkd"] {
+        for kind in ["plain", "bond", "vlan", "bridge"] {
+            steps += &include_str!("guest/cell.txt").replace("MANAGER", manager).replace("KIND", kind);
+            steps += if kind == "bond" { include_str!("guest/bond.txt") } else { "" };
+        }
+    }
+    play(run, story, WITH_NETWORKS, &deb::package()?, &steps)
+}
+
+/// A card that belongs to the agent.
+pub fn own_card(run: &Run, story: &mut Story) -> Result<()> {
+    play(run, story, WITH_NETWORKS, &deb::package()?, include_str!("guest/own-card.txt"))
+}
+
+/// Hypervisors with a bridge, a corosync, and images on GFS2.
+pub fn kvm_hosts(run: &Run, story: &mut Story) -> Result<()> {
+    play(run, story, WITH_NETWORKS, &deb::package()?, include_str!("guest/kvm-hosts.txt"))
+}
+
+/// A service on LVM and open-iscsi, and the boots that go wrong.
+pub fn open_iscsi(run: &Run, story: &mut Story) -> Result<()> {
+    let steps = [include_str!("guest/debian.txt"), include_str!("guest/service.txt"), include_str!("guest/boots.txt")];
+    play(run, story, WITH_ISCSI, &deb::package()?, &steps.concat())
+}
+
+/// The same service with dracut, NetworkManager, firewalld and the rpm.
+pub fn like_rhel(run: &Run, story: &mut Story) -> Result<()> {
+    let steps = [include_str!("guest/rhel.txt"), include_str!("guest/service.txt"), include_str!("guest/rpm.txt")];
+    play(run, story, LIKE_RHEL, &rpm::both(&paths::lab())?[0], &steps.concat())
+}
+
+fn play(run: &Run, story: &mut Story, system: System, package: &Path, steps: &str) -> Result<()> {
+    let (files, two_cards) = (RunDir::create()?, system == WITH_NETWORKS);
+    let installed = Some(story.step("install Debian", |_| {
+        let tree = Tree::with_second_shell(&run.suite, system.0, &stock(system.1), &files)?;
+        tree.run("rm -f /etc/systemd/system/*.wants/corosync* /etc/systemd/system/*.wants/NetworkManager*")?;
+        into_disk(tree, package, &files)
+    })?);
+    let options = LabOptions { board: BOARD.into(), data_bytes: DISK_BYTES, installed, ..run.options(3, None) };
+    let lab = Lab::prepare(&LabOptions { two_cards, own_initiator: !two_cards, ..options })?;
+    transcript::run(run, story, lab, steps)
+}
