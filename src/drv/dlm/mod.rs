@@ -23,6 +23,7 @@ pub use withdraw::{Withdrawals, journals_left, replay_skipped};
 
 use core::fmt;
 use core::net::IpAddr;
+use core::time::Duration;
 
 use rustix::io::Errno;
 
@@ -49,6 +50,10 @@ const CLUSTER: &str = "/sys/kernel/config/dlm/cluster";
 const MONITOR: &str = "dlm-monitor";
 /// Bit of `recover_status` (fs/dlm/dlm_internal.h): this node has completed its part of the recovery.
 const RS_DONE: u32 = 0x40;
+/// The time for the last messages of an interrupted recovery to arrive, before the kernel closes its connections. No
+/// file tells when they have. Linux 6.1 takes a later one for a new connection, and the unmount then hangs for three
+/// minutes (fs/dlm/midcomms.c dlm_midcomms_recv_node_lookup, DLM_SHUTDOWN_TIMEOUT).
+const LINGER: Duration = Duration::from_millis(250);
 
 /// Configuration of the kernel's DLM.
 pub struct Setup<'a> {
@@ -227,6 +232,9 @@ impl<F: Files> Dlm<F> {
         }
         self.forget(name)?;
         stopped?;
+        if self.lockspaces.is_empty() {
+            self.files.pause(LINGER);
+        }
         lockspace::event_done(&mut self.files, name, 0)
     }
 

@@ -410,6 +410,17 @@ fn a_leave_stops_the_lockspace_and_clears_configfs() {
 }
 
 #[test]
+fn only_the_last_lockspace_lingers() {
+    for (has_another, pauses) in [(false, 1), (true, 0)] {
+        let mut dlm = started();
+        dlm.lockspaces.extend(LockspaceName::new("other").filter(|_| has_another).map(Members::new));
+        dlm.files.pauses = 0;
+        dlm.leave(name()).unwrap();
+        assert_eq!(dlm.files.pauses, pauses);
+    }
+}
+
+#[test]
 fn a_refused_mount_returns_its_error() {
     let mut dlm = opened();
     dlm.command(name(), &LockspaceCommand::Refuse).unwrap();
