@@ -14,7 +14,7 @@ use crate::config::{Heuristic, Probe, Qdisk};
 use crate::drv::net::ping;
 use crate::drv::os::{clock, program};
 use crate::drv::probe;
-use crate::heuristics::{Note, Outcome, Output, State, Tracker, Try};
+use crate::heuristics::{Note, Outcome, Output, Tracker, Try};
 
 /// The shell for heuristics with `shell = true`.
 const SHELL: &str = "/bin/sh";
@@ -31,7 +31,7 @@ struct Done {
 pub struct Probes {
     tracker: Tracker,
     threads: heapless::Vec<Worker<u64, Done>, HEURISTICS_MAX>,
-    /// The previous configuration's sufficient score, carried over until every new heuristic has been tried.
+    /// The previous configuration's sufficient score, carried over until every new heuristic is up or down.
     sufficient: Option<u16>,
 }
 
@@ -80,7 +80,7 @@ impl Probes {
             }
         }
         self.tracker.pass(now_ms, emit);
-        if self.tracker.rows().iter().all(|row| row.state != State::Untried) {
+        if self.tracker.is_settled() {
             self.sufficient = None;
         }
         self.tracker.doubt(doubts_since_ms);

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! untried --success--> up --tko failures in a row--> down --one success--> up
-//! untried --failure--> down
+//! untried --tko failures in a row--> down
 //! ```
 //!
 //! This is qdiskd's rule, except for a run that does not return: qdiskd waited for a program for interval * (tko - 1)
@@ -27,7 +27,7 @@ const HUNG_AFTER_MS: u64 = 500;
 /// State of a heuristic. Its score counts only if it is up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
-    /// There is no result yet.
+    /// It has neither succeeded nor failed `tko` times yet.
     Untried,
     /// It succeeded, and has not failed `tko` times in a row since.
     Up,
@@ -157,10 +157,10 @@ impl Row {
         self.changed = self.last.is_none_or(|last| last.outcome != outcome);
         self.streak = if same_side { self.streak.saturating_add(1) } else { 1 };
         self.last = Some(Last { outcome, took_ms, at_ms: now_ms });
-        let state = match (self.state, good) {
-            (State::Up, false) if self.streak < self.tko => State::Up,
-            (_, true) => State::Up,
-            (_, false) => State::Down,
+        let state = match good {
+            true => State::Up,
+            false if self.streak < self.tko => self.state,
+            false => State::Down,
         };
         if state == self.state {
             return;
@@ -179,7 +179,7 @@ pub struct Tracker {
     rows: Vec<Row, HEURISTICS_MAX>,
     min_score: u16,
     reboot: bool,
-    /// Is the score sufficient? `None` until it is, or until every heuristic was tried.
+    /// Is the score sufficient? `None` until it is, or until all heuristics have settled.
     sufficient: Option<bool>,
     was_sufficient: bool,
 }
@@ -227,7 +227,7 @@ impl Tracker {
 
     /// Has every heuristic succeeded, or failed `tko` times in a row?
     pub fn is_settled(&self) -> bool {
-        self.rows.iter().all(|row| row.up() || row.streak >= row.tko)
+        self.rows.iter().all(|row| row.state != State::Untried)
     }
 
     /// Must the machine be reset? Only with `reboot_on_low_score`, and only if the score was sufficient before: a reset
@@ -326,7 +326,7 @@ impl Tracker {
     fn update_score(&mut self, emit: &mut dyn FnMut(Note)) {
         let score = self.score();
         let enough = score >= self.min_score;
-        let early = self.sufficient.is_none() && self.rows.iter().any(|row| row.state == State::Untried);
+        let early = self.sufficient.is_none() && !self.is_settled();
         if self.rows.is_empty() || (early && !enough) {
             return;
         }

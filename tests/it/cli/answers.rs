@@ -169,6 +169,7 @@ fn every_result_of_a_heuristic_is_shown() {
         tracker.pass(now_ms, &mut |note| notes.push(note));
     }
     tracker.finished(due.unwrap(), 101_500, Outcome::Good, 4_500, &[], &mut |note| notes.push(note));
+    assert_eq!(notes.remove(0), Note::Down { heuristic: 0, outcome: Outcome::Late, failures: 3 });
     assert_eq!(notes, [Note::Hung { heuristic: 0 }, Note::Returned { heuristic: 0 }]);
     notes.extend([
         Note::Up { heuristic: 1 },
@@ -894,6 +895,18 @@ fn a_file_system_beyond_the_data_disks_is_an_alarm_that_names_its_device() {
             let mut text = String::new();
             render(Topic::Status, form, &snapshot, &mut text).unwrap();
             assert!(text.contains(&format!("{start}{alarm}")), "{text}");
+        }
+    });
+}
+
+#[test]
+fn status_names_selinux_if_the_agent_is_in_the_domain_of_the_kernel() {
+    with(&active(), &cluster(), |snapshot| {
+        for in_kernel_domain in [false, true] {
+            let snapshot = Snapshot { agent: &AgentInfo { in_kernel_domain, ..*snapshot.agent }, ..*snapshot };
+            let mut text = String::new();
+            render(Topic::Status, Form::Text, &snapshot, &mut text).unwrap();
+            assert_eq!(text.contains("ALARM: SELinux"), in_kernel_domain, "{text}");
         }
     });
 }
