@@ -28,7 +28,7 @@ use crate::ui::options::{AgentCommand, SelfFenceWay};
 const RETRY: Duration = Duration::from_secs(5);
 /// Interval between checks for devices.
 const DEVICES_POLL: Duration = Duration::from_millis(100);
-/// The same for a wait that may last.
+/// Interval between checks during a long wait.
 const LASTING_POLL: Duration = Duration::from_secs(1);
 /// Interval between log lines about one obstacle.
 const OBSTACLE_LOG: Duration = Duration::from_secs(10);
@@ -79,7 +79,8 @@ impl fmt::Display for CannotStart {
             CannotStart::WhoAmI(seen) => write!(
                 f,
                 "cannot determine the node id: the kernel command line has no quorate.node=N, and no MAC address in \
-                 the configuration matches this machine ({seen}); correct its mac, or name the node with --node N"
+                 the configuration matches this machine ({seen}); correct its mac, as `quorate setup` does after a \
+                 card was replaced, or name the node with --node N"
             ),
             CannotStart::NoSuchNode(node) => {
                 write!(f, "the configuration has no node {node}; correct quorate.node= or --node")

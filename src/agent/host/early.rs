@@ -35,7 +35,7 @@ use crate::ui::query::{Goal, SocketQuery};
 const NAME: &str = "@quorate";
 /// Polling interval while the agent starts.
 const POLL: Duration = Duration::from_millis(20);
-/// The same while it waits for the machine, which may last.
+/// Polling interval while it waits for the machine, which may last.
 const WAITING_POLL: Duration = Duration::from_millis(200);
 /// The longest time for which the boot waits in the initramfs, where a node with its own card joins its peers.
 const INITRAMFS_WAIT: Duration = Duration::from_secs(10);

@@ -17,10 +17,11 @@ use crate::drv::os::{process, root};
 /// How long cards, addresses and disks may take once the system has started them. After that one address suffices, and
 /// the core reports the missing disks.
 pub const DEVICES_WAIT: Duration = Duration::from_secs(20);
-/// The same for the link of the system's interface. A bridge with the spanning tree protocol has none for 30 s. The
-/// wait must end, since a cable to a peer that is off has no link either.
+/// How long an interface may take for its link. A probe without one finds nothing, and a bridge with the spanning tree
+/// protocol has none for 30 s. The wait must end, since a cable to a peer that is off has no link either.
 const LINK_WAIT: Duration = Duration::from_secs(35);
-/// How long a card that the agent has brought up may take for its link. A probe without a link finds nothing.
+/// How long the link of the agent's own card may hold up the boot. Our images wait no longer at all: they run in VMs,
+/// whose links come at once.
 const CARRIER_WAIT: Duration = Duration::from_secs(3);
 /// The time without an answer before an address counts as free. A copy must not take it while the original reboots.
 const FREE_AFTER: Duration = Duration::from_secs(60);
@@ -81,8 +82,8 @@ impl Readiness {
         if missing.len() == node.addresses.len() || (!overdue && !missing.is_empty()) {
             return Err(missing.remove(0));
         }
-        if let Some((card, address)) = present.iter().find(|(card, _)| waited < LINK_WAIT && !cards.has_carrier(card)) {
-            return Err(Obstacle::Address(*address, format!("{} has no link", card.name)));
+        if waited < LINK_WAIT {
+            links(cards, &present)?;
         }
         let data = cluster.data.iter().map(|data| &data.device);
         let mut disks = cluster.qdisk.iter().map(|qdisk| &qdisk.device).chain(data);
@@ -103,8 +104,10 @@ impl Readiness {
         // A card that stays down is like one without a cable.
         own.iter().for_each(|(card, _)| _ = rtnetlink::link_up(card.index));
         let waited = self.links_up.get_or_insert_with(Instant::now).elapsed();
-        if waited < CARRIER_WAIT && !own.iter().all(|(card, _)| cards.has_carrier(card)) {
-            return Err(Obstacle::Carrier);
+        match links(cards, own) {
+            Err(_) if waited < CARRIER_WAIT => return Err(Obstacle::Carrier),
+            Err(obstacle) if waited < LINK_WAIT && !process::is_init() => return Err(obstacle),
+            _ => {}
         }
         let claims = self.probe(cards, own)?;
         for &(card, address) in own {
@@ -124,6 +127,11 @@ impl Readiness {
             _ => Ok(claims.unwrap_or_default()),
         }
     }
+}
+
+fn links(cards: &Cards, places: &[(&Interface, Address)]) -> Result<(), Obstacle> {
+    let down = places.iter().find(|(card, _)| !cards.has_carrier(card));
+    down.map_or(Ok(()), |(card, address)| Err(Obstacle::Address(*address, format!("{} has no link", card.name))))
 }
 
 fn has_arrived(name: &str) -> bool {

@@ -93,7 +93,7 @@ pub struct Link {
     pub carrier: bool,
     /// The MAC address that the card came with, which a bond replaces. Linux reports it from 5.6 on.
     pub permanent_mac: Option<[u8; 6]>,
-    /// It is a port of a bond or a bridge, or the virtual function below a card of Hyper-V.
+    /// True for a port of a bond or a bridge, or the virtual function below a card of Hyper-V.
     pub has_master: bool,
 }
 

@@ -111,8 +111,10 @@ fn a_wait_can_be_cancelled_and_follows_the_file() {
 #[test]
 fn a_copy_of_a_running_machine_stays_silent_whoever_sets_its_address() {
     let Some(_machine) = machine(&format!("{ADDRESS}interfaces = ['own']")) else { return };
-    shell("ip -n other address add 192.0.2.1/24 dev far");
+    shell("ip -n other address add 192.0.2.1/24 dev far && ip -n other link set far down");
     let system = Starter::run(&[]);
+    says("own has no link");
+    shell("ip -n other link set far up");
     says("already uses 192.0.2.1");
     shell("! ip address | grep 192.0.2.1");
     drop(system);
@@ -126,6 +128,24 @@ fn a_copy_of_a_running_machine_stays_silent_whoever_sets_its_address() {
     says("own has no link");
     shell("ip -n other link set far up");
     says("already uses 192.0.2.1");
+}
+
+#[test]
+fn a_second_card_on_the_same_switch_is_no_copy_and_hides_none() {
+    let Some(_machine) = machine(ADDRESS) else { return };
+    shell(
+        "ip link add second up type veth peer port netns other && ip -n other link add switch up type bridge &&
+        ip -n other link set far master switch && ip -n other link set port up master switch &&
+        ip -n other address add 192.0.2.1/24 dev switch",
+    );
+    shell(SYSTEM_SETS_IT);
+    wait_until("the switch forwards", || shell("bridge -n other link").matches("forwarding").count() == 2);
+    let system = Starter::run(&[]);
+    says("already uses 192.0.2.1");
+    drop(system);
+    says("was cancelled");
+    shell("ip -n other address flush dev switch");
+    Starter::run(&[]).succeeds();
 }
 
 #[test]
