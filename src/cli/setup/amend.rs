@@ -65,6 +65,13 @@ pub(super) fn choices(
             plan.refuse(format!("{option} is {given}, but {SOURCE} has {chosen}. Edit the file, and omit the option."));
         }
     }
+    for (option, differs) in
+        [("--xfs", options.xfs && !choices.is_xfs), ("--no-lvm", options.no_lvm && choices.group.is_some())]
+    {
+        if differs {
+            plan.refuse(format!("{SOURCE} was written without {option}. Edit the file, and omit the option."));
+        }
+    }
     choices
 }
 

@@ -98,6 +98,8 @@ if ! grep -qsE '^[^#]*(dog|wdt|esb)|# watchdog$' /etc/quorate/modules; then
 fi
 ! grep -qx active $watchdog/state || echo watchdog-open
 
+lvm vgchange --help | awk '/setautoactivation/ { new = 1 } END { if (NR && !new) print "old-lvm" }'
+
 for setting in late-start no-watchdog; do
 	[ ! -e /etc/quorate/$setting ] || fact "setting $setting"
 done

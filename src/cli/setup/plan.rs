@@ -330,7 +330,9 @@ impl Planner<'_> {
                  the file system."
             ));
         }
-        let options = "noatime,nosuid,nodev,_netdev,nofail,x-systemd.requires=quorate-active.target";
+        // Without the last one, systemd gives up a disk that is 90 s late, as after a power cut.
+        let options =
+            "noatime,nosuid,nodev,_netdev,nofail,x-systemd.requires=quorate-active.target,x-systemd.device-timeout=0";
         let line = append(&format!("LABEL={} {directory} gfs2 {options} 0 0", self.storage.gfs2_label()), "/etc/fstab");
         plan.on_each(self.machines, &format!("Add {directory} to /etc/fstab"), Action::Run, &|machine| {
             lacks_fstab_line(self.storage.choices, machine)

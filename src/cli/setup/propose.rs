@@ -116,6 +116,11 @@ pub(super) fn choose(options: &SetupCommand, machines: &[Survey], ask: Ask<'_>, 
         let makes_group = !options.no_lvm && own.volume(&data).is_none_or(|volume| volume.is_blank());
         choices.group = (makes_group || own.is_in_group(&data, &group)).then_some(group);
         let address = options.address.clone().unwrap_or_else(|| ask("Address of the service (IP/PREFIX)", "none"));
+        if let Some(Ok(ip)) = address.split('/').next().map(str::parse)
+            && let Some(names) = names(machines, &|machine| !machine.is_neighbour_of(ip))
+        {
+            plan.refuse(format!("The service's address {ip} is in no network of {names}. Check it for a typo."));
+        }
         choices.address = (address != "none").then_some(address);
     }
     choices
@@ -136,7 +141,9 @@ fn choose_networks(
         let all: Vec<_> = machines.iter().filter_map(|machine| machine.address_in(network)).collect();
         (all[1..].iter().all(|other| other.ip == all[0].ip), all.iter().any(|own| own.dynamic), all[0].ip.is_ipv6())
     };
-    let proposed = || networks(machines).into_iter().min_by_key(flaws).map(|best| ask("Network", &best));
+    // A network without a router may be that of the storage.
+    let rank = |network: &String| (flaws(network), router(network, machines).is_none());
+    let proposed = || networks(machines).into_iter().min_by_key(rank).map(|best| ask("Network", &best));
     let first = check_network(options.network.clone().or_else(proposed).unwrap_or_default(), machines, plan);
     let interface = |network: &str| machines[0].address_in(network).map(|own| own.interface);
     let mut others = networks(machines);
@@ -299,14 +306,18 @@ fn write_service(given: &str, choices: &Choices, source: &mut Source) {
     }
 }
 
-/// A heuristic that pings the router of the cluster's network. It is commented out unless all machines reach one.
-fn heuristic(chosen: &str, machines: &[Survey]) -> String {
-    let prefix = machines[0].address_in(chosen).map_or(0, |address| address.prefix);
-    let router = machines[0].all("router").into_iter().find(|router| {
+/// The router in this network that all machines reach.
+fn router<'a>(chosen: &str, machines: &'a [Survey]) -> Option<&'a str> {
+    let prefix = machines[0].address_in(chosen)?.prefix;
+    machines[0].all("router").into_iter().find(|router| {
         router.parse().is_ok_and(|ip| network(ip, prefix) == chosen)
             && names(machines, &|machine| !machine.all("router").contains(router)).is_none()
-    });
-    let (off, router) = router.map_or(("# ", "ADDRESS OF THE ROUTER"), |router| ("", router));
+    })
+}
+
+/// A heuristic that pings the router of the cluster's network. It is commented out unless all machines reach one.
+fn heuristic(chosen: &str, machines: &[Survey]) -> String {
+    let (off, router) = router(chosen, machines).map_or(("# ", "ADDRESS OF THE ROUTER"), |router| ("", router));
     format!(
         "\n# If the nodes cannot hear each other, those that reach the router go on.\n\
          {off}[[qdisk.heuristic]]\n{off}kind = \"ping\"\n{off}target = \"{router}\"\n"

@@ -236,6 +236,12 @@ impl Storage<'_> {
             let command = format!("mkfs.gfs2 -O -K -p lock_dlm -t {} -j {journals} {path}", quote(&self.gfs2_label()));
             plan.on(0, &format!("Make a GFS2 on {path}"), Action::Format(Format::Gfs2), command);
         } else if self.choices.service.is_some() && !self.has_service(device, volume) {
+            if volume.kind == "LVM2_member" && !self.machines.iter().any(|one| one.is_physical_volume(device)) {
+                return Err(format!(
+                    "{} belongs to LVM, but `pvs --foreign {path}` does not show it. Run that to see why.",
+                    self.title(device)
+                ));
+            }
             let (kind, mib_min) = if self.choices.is_xfs { ("xfs", 344) } else { ("ext4", 16) };
             self.check_writable(device, volume, mib_min * MIB)?;
             let (text, command) = match &self.choices.group {
@@ -261,6 +267,9 @@ impl Storage<'_> {
     fn make_group(&self, group: &str, kind: &str, path: &str) -> Result<String, String> {
         if let Some(names) = names(self.machines, &|machine| machine.has(&format!("group {group}"))) {
             return Err(format!("There is a volume group {group} on {names} already. Give the service another name."));
+        }
+        if let Some(names) = names(self.machines, &|machine| machine.has("old-lvm")) {
+            return Err(format!("LVM on {names} is older than 2.03.12. Upgrade it, or use --no-lvm."));
         }
         let group = quote(group);
         Ok(format!(

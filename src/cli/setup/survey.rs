@@ -146,6 +146,16 @@ impl Survey {
         Some(Volume { bytes: bytes.parse().ok()?, kind, label })
     }
 
+    /// Whether this address is in one of the machine's networks.
+    pub(super) fn is_neighbour_of(&self, ip: IpAddr) -> bool {
+        self.addresses().iter().any(|own| network(ip, own.prefix) == network(own.ip, own.prefix))
+    }
+
+    /// Whether LVM lists this disk or partition. It does not if it fails, is missing, or filters the disk out.
+    pub(super) fn is_physical_volume(&self, name: &str) -> bool {
+        self.all("group").iter().any(|line| line.ends_with(&self.path(name)))
+    }
+
     /// Whether this disk or partition is a physical volume of that group.
     pub(super) fn is_in_group(&self, name: &str, group: &str) -> bool {
         self.has(&format!("group {group} {}", self.path(name)))

@@ -180,7 +180,14 @@ fn system_ids(machines: &[Survey], cluster: &Cluster, plan: &mut Plan) {
         Some(append(&line, "/etc/lvm/lvmlocal.conf"))
     });
     let has_other = |machine: &Survey| wanted(machine).is_some_and(|id| !["", id].contains(&machine.one("system-id")));
-    if let Some(names) = names(machines, &has_other) {
+    let is_copy =
+        |machine: &Survey| has_other(machine) && cluster.nodes.iter().any(|node| node.name == machine.one("system-id"));
+    if let Some(names) = names(machines, &is_copy) {
+        plan.refuse(format!(
+            "LVM on {names} has the system id of another node, and would change that node's volumes. Remove the id \
+             from /etc/lvm/lvmlocal.conf there."
+        ));
+    } else if let Some(names) = names(machines, &has_other) {
         plan.warn(format!(
             "The system id of LVM on {names} is not the name of the node, so LVM's commands refuse the groups of \
              services. Add that name to local/extra_system_ids in /etc/lvm/lvmlocal.conf."

@@ -131,7 +131,12 @@ fn problems_and_steps_are_as_in_the_table() {
 fn files_and_commands_are_as_recorded() {
     let mut text = String::new();
     for (changes, arguments) in [
-        ("23 -quorate; * +lacks mkfs.gfs2; * +router 10.0.0.254; * +hypervisor microsoft", ""),
+        (
+            "23 -quorate; * +lacks mkfs.gfs2; * +router 10.0.0.254; * +hypervisor microsoft; \
+             1 +address 10.7.0.1/24 san 52:54:00:00:07:01 static; 2 +address 10.7.0.2/24 san 52:54:00:00:07:02 static; \
+             3 +address 10.7.0.3/24 san 52:54:00:00:07:03 static",
+            "",
+        ),
         (
             "off; * +azure; * +late SELinux; * +unlabelled; * +runs firewalld; * +runs corosync; 2 -quorate; \
              * +lacks lvm; * +lacks apt-get; 2 +lacks dnf; 1 +address 10.2.0.1/24 eth1 52:54:00:00:01:01 static; \
