@@ -3,6 +3,8 @@
 %global debug_package %{nil}
 %global __os_install_post %{nil}
 %global _build_id_links none
+# A static binary needs no loader.
+%global __requires_exclude ^rtld
 %define _rpmfilename %%{NAME}-%%{VERSION}-%%{RELEASE}.%%{ARCH}.rpm
 # These make the build reproducible.
 %global _buildhost quorate.invalid
