@@ -60,6 +60,11 @@ pub fn held(cx: &Context<'_>) -> Option<PathBuf> {
     (fs::metadata(&dir).ok()?.ino() == inode).then_some(Path::new("/dev").join(dir.file_name()?))
 }
 
+/// True if the kernel has removed the device that the resource holds, or all disks below it.
+pub fn has_lost(cx: &Context<'_>) -> bool {
+    cx.memory().device.is_some() && held(cx).is_none_or(|path| scan::is_removed(&path))
+}
+
 /// Opens a device. The kernel refuses with EBUSY while it is mounted anywhere, even in another mount namespace.
 pub fn open_exclusively(path: &Path) -> io::Result<File> {
     File::options().read(true).custom_flags(libc::O_EXCL).open(path)

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use super::context::{Context, Resource};
 use super::device;
 use crate::base::service::{Fault, Outcome};
+use crate::drv::disk::scan;
 
 /// A volume group, by its name.
 pub struct Group<'a>(pub &'a str);
@@ -91,10 +92,15 @@ impl Resource for Group<'_> {
     }
 
     fn check(&self, cx: &Context<'_>) -> Result<(), Fault> {
-        match self.active(cx)?.is_empty() {
-            true => Err(cx.fault(Fault::NotRunning, format_args!("no logical volume of {} is active", self.0))),
-            false => Ok(()),
+        let volumes = self.active(cx)?;
+        if volumes.is_empty() {
+            return Err(cx.fault(Fault::NotRunning, format_args!("no logical volume of {} is active", self.0)));
         }
+        // A single one may be the leg of a mirror.
+        if volumes.iter().all(|(path, _)| scan::is_removed(path)) {
+            return Err(cx.fault(Fault::NoDevice, format_args!("the disks of {} were removed", self.0)));
+        }
+        Ok(())
     }
 
     fn stop(&self, cx: &Context<'_>) -> Result<(), Fault> {

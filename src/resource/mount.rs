@@ -281,6 +281,10 @@ impl Resource for Mount<'_> {
         errors.inspect(cx);
         match cx.memory().io_error {
             true => Err(Fault::Io),
+            // A file system that is only read would never notice.
+            false if device::has_lost(cx) => {
+                Err(cx.fault(Fault::NoDevice, format_args!("{} was removed", self.device)))
+            }
             false if errors.went_read_only => Err(cx.cannot("write to", self.directory, Errno::ROFS.into())),
             false => Ok(()),
         }

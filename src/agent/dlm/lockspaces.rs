@@ -133,7 +133,7 @@ impl Lockspaces {
             uevents,
             plocks: plocks.clone(),
             withdrawals: Withdrawals::new(),
-            coverage: Coverage::new(cluster).map(Box::new),
+            coverage: Box::new(Coverage::new(cluster)),
         };
         std::thread::Builder::new()
             .name("uevents".into())
@@ -272,7 +272,7 @@ struct Listener {
     uevents: Uevents,
     plocks: Option<Arc<Plocks>>,
     withdrawals: Withdrawals,
-    coverage: Option<Box<Coverage>>,
+    coverage: Box<Coverage>,
 }
 
 impl Listener {
@@ -286,7 +286,7 @@ impl Listener {
             let events = take_events(&self.shared, &mut || self.uevents.next());
             if events.any || now_ms >= scan_ms {
                 scan_ms = now_ms + SCAN_MS;
-                scan(&self.shared, &mut self.files, self.coverage.as_deref_mut(), now_ms, &events.entering);
+                scan(&self.shared, &mut self.files, &mut self.coverage, now_ms, &events.entering);
                 self.withdrawals.answer(&mut self.files, &mut |table, answered| match answered {
                     Ok(()) => log::error!(
                         "GFS2 {table} has withdrawn after an error (see dmesg). Reset this machine to mount it \
@@ -355,7 +355,7 @@ fn take_events(shared: &Shared, next: &mut dyn FnMut() -> Option<Uevent>) -> Eve
             Uevent::Recovered(name, journal) => {
                 _ = shared.state().news.push_back(AgentEvent::JournalRecovered(name, journal))
             }
-            Uevent::Withdraws => {}
+            Uevent::Withdraws | Uevent::DiskRemoved => {}
             Uevent::Lost => {
                 log::warn!("uevents were lost; scanning for changes")
             }
@@ -368,7 +368,7 @@ fn take_events(shared: &Shared, next: &mut dyn FnMut() -> Option<Uevent>) -> Eve
 fn scan(
     shared: &Shared,
     files: &mut impl Files,
-    mut coverage: Option<&mut Coverage<impl Devices>>,
+    coverage: &mut Coverage<impl Devices>,
     now_ms: u64,
     entering: &[LockspaceName],
 ) {
@@ -381,9 +381,11 @@ fn scan(
         return;
     }
     // A refused lockspace never gets into the table, so the core does not hear of it.
-    if let Some(coverage) = &mut coverage {
-        coverage.check(files, &mut seen, &mut |news| _ = shared.state().news.push_back(news));
-    }
+    coverage.check(files, &mut seen, &mut |news| _ = shared.state().news.push_back(news));
+    // Such a file system can never write its journal back. Left to itself, a GFS2 would withdraw at its next write, and
+    // give up its locks without waiting for the replay, because that wait reads the disk (fs/gfs2/util.c
+    // signal_our_withdraw).
+    coverage.removed().for_each(|name| shared.state().table.leaves(name, true));
     let known: heapless::Vec<LockspaceName, ENTRIES_MAX> =
         shared.state().table.entries().iter().map(|entry| entry.name).collect();
     // The log is read after listing the directories and before adding new lockspaces to the table. A lockspace logs
@@ -405,7 +407,7 @@ fn scan(
     leaving.iter().for_each(|&name| state.table.leaves(name, false));
     state.table.found(&seen, now_ms, &mut |name| _ = no_room.push(name));
     entering.iter().for_each(|&name| state.table.enters(name));
-    state.table.mark_unfenced(coverage.iter().flat_map(|coverage| coverage.unfenced()));
+    state.table.mark_unfenced(coverage.unfenced());
     if (state.table.has_event(state.under_way) || !state.news.is_empty())
         && let Some(waker) = state.waker.take()
     {

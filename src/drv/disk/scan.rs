@@ -1,5 +1,6 @@
 //! Lists the disks of this machine, finds the quorum disk by label, and compares disks.
 
+use std::ffi::OsStr;
 use std::fmt;
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -149,14 +150,16 @@ pub fn multipath_map(path: &Path) -> Option<String> {
     map_among(&units(path))
 }
 
-/// The `dm/uuid` of a multipath map begins with `mpath-` (libmultipath, devmapper.c).
 fn map_among(units: &[PathBuf]) -> Option<String> {
     let holders = units.iter().filter_map(|unit| fs::read_dir(unit.join("holders")).ok()).flatten().flatten();
-    units.iter().cloned().chain(holders.map(|holder| holder.path())).find_map(|device| {
-        let read = |file| fs::read_to_string(device.join("dm").join(file)).ok();
-        let is_map = read("uuid")?.starts_with("mpath-");
-        is_map.then(|| read("name").map_or_else(String::new, |name| name.trim().into()))
-    })
+    let map =
+        units.iter().cloned().chain(holders.map(|holder| holder.path())).find(|device| is_map(device) == Some(true))?;
+    Some(fs::read_to_string(map.join("dm/name")).unwrap_or_default().trim().into())
+}
+
+/// The `dm/uuid` of a multipath map begins with `mpath-` (libmultipath, devmapper.c). `None` if it cannot be read.
+fn is_map(device: &Path) -> Option<bool> {
+    super::wwid::attribute(device, "dm/uuid").map(|uuid| uuid.starts_with("mpath-"))
 }
 
 /// Maximum nesting of mapped devices. An encrypted thin volume on RAID over multipath partitions has half as many.
@@ -172,6 +175,27 @@ pub fn units(path: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     below(&Path::new("/sys/dev/block").join(format!("{major}:{minor}")), DEPTH_MAX, &mut found);
     found
+}
+
+/// True if the kernel has removed this device, or all that it is stacked on. `path` has the kernel's name for it, which
+/// no other device gets while this one is open. A disk that returns is a new device.
+pub fn is_removed(path: &Path) -> bool {
+    let name = path.strip_prefix("/dev").ok().and_then(Path::to_str);
+    name.is_some_and(|name| is_removed_from(Path::new(BLOCK), name.replace('/', "!").as_ref(), DEPTH_MAX))
+}
+
+/// Machines are reset for this, so whatever cannot be read counts as present.
+fn is_removed_from(block: &Path, name: &OsStr, depth: usize) -> bool {
+    let device = block.join(name);
+    if let Ok(false) = device.try_exists() {
+        return block.exists();
+    }
+    // The link to a removed device stays. One that goes meanwhile belongs to a table that was replaced.
+    let is_lost =
+        |link: &PathBuf| is_removed_from(block, link.file_name().unwrap_or_default(), depth - 1) && link.is_symlink();
+    let links: Vec<PathBuf> = super::wwid::entries(&device.join("slaves")).collect();
+    // A multipath map waits for new paths.
+    depth > 0 && !links.is_empty() && is_map(&device) == Some(false) && links.iter().all(is_lost)
 }
 
 fn below(device: &Path, depth: usize, found: &mut Vec<PathBuf>) {
@@ -207,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn members_of_a_multipath_map_are_recognised() {
+    fn a_multipath_map_is_recognised_and_outlasts_its_disks() {
         use std::os::unix::fs::symlink;
         let root = std::env::temp_dir().join(format!("quorate-mpath-{}", std::process::id()));
         // A logical volume on a partition of a multipath map of two disks, and one on a disk of its own.
@@ -216,6 +240,7 @@ mod tests {
             ("dm-1", "part1-mpath-3600a", &["dm-0"]),
             ("dm-2", "LVM-x", &["dm-1"]),
             ("dm-3", "LVM-y", &["sdc"]),
+            ("dm-4", "LVM-mirror", &["dm-3", "sdd"]),
         ] {
             fs::create_dir_all(root.join(name).join("dm")).unwrap();
             fs::create_dir_all(root.join(name).join("slaves")).unwrap();
@@ -240,7 +265,12 @@ mod tests {
         for device in ["dm-3", "sdc"] {
             assert_eq!(map(device), None, "{device}");
         }
+        let removed = || ["sda", "dm-2", "dm-3", "dm-4"].map(|name| is_removed_from(&root, name.as_ref(), DEPTH_MAX));
+        assert_eq!(removed(), [false; 4]);
+        ["sda", "sdb", "sdc"].iter().for_each(|disk| fs::remove_dir_all(root.join(disk)).unwrap());
+        assert_eq!(removed(), [true, false, true, false]);
         fs::remove_dir_all(&root).unwrap();
+        assert_eq!(removed(), [false; 4], "without sysfs nothing is known");
     }
 
     #[test]

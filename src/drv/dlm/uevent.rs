@@ -37,6 +37,8 @@ pub enum Uevent {
     Withdraws,
     /// A GFS2 has recovered the journal with this number.
     Recovered(LockspaceName, u16),
+    /// A block device is gone.
+    DiskRemoved,
     /// Events were lost.
     Lost,
 }
@@ -118,6 +120,7 @@ pub fn parse(event: &[u8]) -> Option<Uevent> {
         ("dlm", "offline") => {
             LockspaceName::new(object).map(|name| Uevent::Offline { name, failed: recover == Some("1") })
         }
+        ("block", "remove") => Some(Uevent::DiskRemoved),
         ("gfs2", "offline") => Some(Uevent::Withdraws),
         ("gfs2", "change") if recovered => {
             Some(Uevent::Recovered(LockspaceName::new(object.split_once(':')?.1)?, journal?))

@@ -288,7 +288,7 @@ impl Display for ResetReason<'_> {
                 self.1.services.get(id).as_ref().map_or("?", |service| service.name.as_str())
             ),
             SelfFence::JournalLeft(name) => {
-                write!(f, "GFS2 {name} withdrew after an error, and the other nodes must replay its journal")
+                write!(f, "file system {name} withdrew or lost its disk, and the other nodes must replay its journal")
             }
         }
     }

@@ -27,12 +27,14 @@ pub trait Devices {
     fn layout(&self, device: DeviceNode) -> u32;
     /// True if the device lies entirely on data disks.
     fn is_on_data_disks(&self, device: DeviceNode) -> bool;
+    /// True if the kernel has removed the device, or all disks below it.
+    fn is_removed(&self, device: DeviceNode) -> bool;
     /// True if every data disk can be found.
     fn sees_all_data_disks(&self) -> bool;
 }
 
-/// The real devices, and the names of the data disks.
-pub struct DataDisks(Vec<String>);
+/// The real devices, and the names of the data disks. `None` stands for all disks.
+pub struct DataDisks(Option<Vec<String>>);
 
 impl Devices for DataDisks {
     fn find(&self, number: &str) -> Option<DeviceNode> {
@@ -48,12 +50,16 @@ impl Devices for DataDisks {
     }
 
     fn is_on_data_disks(&self, device: DeviceNode) -> bool {
-        resource::is_on_data_disks(device.as_str().as_ref(), &self.0)
+        self.0.as_ref().is_none_or(|names| resource::is_on_data_disks(device.as_str().as_ref(), names))
+    }
+
+    fn is_removed(&self, device: DeviceNode) -> bool {
+        scan::is_removed(device.as_str().as_ref())
     }
 
     fn sees_all_data_disks(&self) -> bool {
         let find = |name| boot::resolve_device(name).ok().flatten();
-        self.0.iter().all(|name| find(name).is_some_and(|path| resource::is_on_data_disks(&path, &[name])))
+        self.0.iter().flatten().all(|name| find(name).is_some_and(|path| resource::is_on_data_disks(&path, &[name])))
     }
 }
 
@@ -80,10 +86,10 @@ pub struct Coverage<D = DataDisks> {
 }
 
 impl Coverage {
-    /// `None` if watchdogs fence: a machine that was reset writes to no disk, listed or not.
-    pub fn new(cluster: &Cluster) -> Option<Coverage> {
-        let devices = DataDisks(cluster.data.iter().map(|disk| disk.device.as_str().into()).collect());
-        cluster.fencing.watchdog.is_none().then(|| Coverage::with(&cluster.name, devices))
+    /// If watchdogs fence, every disk is covered: a machine that was reset writes to none, listed or not.
+    pub fn new(cluster: &Cluster) -> Coverage {
+        let names = cluster.data.iter().map(|disk| disk.device.as_str().into()).collect();
+        Coverage::with(&cluster.name, DataDisks(cluster.fencing.watchdog.is_none().then_some(names)))
     }
 }
 
@@ -140,6 +146,14 @@ impl<D: Devices> Coverage<D> {
         }
     }
 
+    /// The lockspaces whose file system has lost its device for good.
+    pub fn removed(&self) -> impl Iterator<Item = LockspaceName> {
+        self.verdicts.iter().filter_map(|(name, _, verdict)| match verdict {
+            Verdict::Admitted { device, .. } if self.devices.is_removed(*device) => Some(*name),
+            _ => None,
+        })
+    }
+
     /// The lockspaces whose file system has grown beyond the data disks, with its device.
     pub fn unfenced(&self) -> impl Iterator<Item = (LockspaceName, DeviceNode)> {
         self.verdicts.iter().filter_map(|(name, _, verdict)| match verdict {
@@ -177,9 +191,9 @@ mod tests {
         let plan =
             Loopback { name: "a", id: 1, nodes: 2, first_port: 1, key: [7; 32], data: "/nonexistent", qdisk: None };
         let mut cluster = plan.cluster().unwrap();
-        let devices = Coverage::new(&cluster).unwrap().devices;
+        let devices = Coverage::new(&cluster).devices;
         assert!(!devices.sees_all_data_disks() && !devices.is_on_data_disks(DeviceNode::of("/dev/null").unwrap()));
         cluster.fencing.watchdog = Some(WATCHDOG);
-        assert!(Coverage::new(&cluster).is_none());
+        assert!(Coverage::new(&cluster).devices.is_on_data_disks(DeviceNode::of("/dev/null").unwrap()));
     }
 }

@@ -93,7 +93,7 @@ fn shared() -> Shared {
 }
 
 fn scan(shared: &Shared, kernel: &mut FakeKernel, now_ms: u64, entering: &[LockspaceName]) {
-    super::scan(shared, kernel, None::<&mut Coverage>, now_ms, entering);
+    super::scan(shared, kernel, &mut Coverage::with("other", &FakeVolume::default()), now_ms, entering);
 }
 
 const LEAVES: &str = "dlm: storage: leaving the lockspace group...";
@@ -217,6 +217,7 @@ struct FakeVolume {
     lacks_a_data_disk: Cell<bool>,
     /// The layout changes with every look at it.
     is_changing: Cell<bool>,
+    is_removed: Cell<bool>,
 }
 
 fn volume() -> DeviceNode {
@@ -232,6 +233,9 @@ impl Devices for &FakeVolume {
     }
     fn is_on_data_disks(&self, _: DeviceNode) -> bool {
         self.layout.get().is_multiple_of(2) && self.sees_all_data_disks()
+    }
+    fn is_removed(&self, _: DeviceNode) -> bool {
+        self.is_removed.get()
     }
     fn sees_all_data_disks(&self) -> bool {
         !self.lacks_a_data_disk.get()
@@ -266,7 +270,7 @@ fn a_file_system_gets_a_lockspace_only_if_it_is_known_to_be_on_data_disks() {
         let mut coverage = Coverage::with("vault", &devices);
         // The directory of a refused lockspace stays for a moment.
         for now_ms in [0, 5_000] {
-            super::scan(&shared, &mut kernel, Some(&mut coverage), now_ms, &[name]);
+            super::scan(&shared, &mut kernel, &mut coverage, now_ms, &[name]);
         }
         let failed = refusal.map(|_| (format!("/sys/kernel/dlm/{lockspace}/event_done"), b"-13".to_vec()));
         assert_eq!(kernel.written, Vec::from_iter(failed), "{lockspace} {text:?} {layout}");
@@ -298,13 +302,27 @@ fn a_volume_that_grows_beyond_the_data_disks_raises_one_alarm() {
         devices.layout.set(layout);
         devices.lacks_a_data_disk.set(lacks_a_data_disk);
         devices.is_changing.set(is_changing);
-        super::scan(&shared, &mut kernel, Some(&mut coverage), 0, &[name()]);
+        super::scan(&shared, &mut kernel, &mut coverage, 0, &[name()]);
         assert_eq!(news(&shared), Vec::from_iter(is_new.then(|| AgentEvent::Unfenced(name(), volume()))), "{step}");
         assert_eq!(shared.state().table.entries()[0].unfenced, is_shown.then(volume), "{step}");
     }
     // The next mount with this name is checked anew, even if no scan has seen the last one end.
     devices.layout.set(9);
     kernel.dirs[0].1 = 2;
-    super::scan(&shared, &mut kernel, Some(&mut coverage), 0, &[name()]);
+    super::scan(&shared, &mut kernel, &mut coverage, 0, &[name()]);
     assert_eq!(news(&shared), [AgentEvent::MountRefused(name(), Some(volume()))]);
+}
+
+#[test]
+fn a_file_system_whose_disk_is_removed_leaves_its_journal() {
+    let (shared, devices) = (shared(), FakeVolume::default());
+    let (dirs, files) = (vec![("storage".into(), 1)], vec![(GFS2_ID.into(), Ok("254:0\n"))]);
+    let mut kernel = FakeKernel { dirs, files, ..FakeKernel::default() };
+    let mut coverage = Coverage::with("vault", &devices);
+    let failed = Happened::Offline { name: name(), failed: true };
+    for (is_removed, want) in [(false, Some(Happened::Online(name()))), (false, None), (true, Some(failed))] {
+        devices.is_removed.set(is_removed);
+        super::scan(&shared, &mut kernel, &mut coverage, 0, &[name()]);
+        assert_eq!(shared.state().table.next_event(None), want);
+    }
 }

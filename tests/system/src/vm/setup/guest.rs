@@ -16,7 +16,7 @@ use crate::vm::{Run, transcript};
 /// The name of a system in the cache, and its packages.
 type System = (&'static str, &'static str);
 
-pub(super) const WITH_ISCSI: System = ("iscsi", "open-iscsi lvm2 xfsprogs kexec-tools");
+pub(super) const WITH_ISCSI: System = ("iscsi", "open-iscsi lvm2 xfsprogs kexec-tools needrestart");
 const WITH_NETWORKS: System = ("networks", "ifenslave bridge-utils network-manager corosync qemu-utils");
 const LIKE_RHEL: System = ("like-rhel", "open-iscsi lvm2 xfsprogs dracut network-manager firewalld rpm");
 /// The smallest xfs has 300 MiB.
@@ -39,9 +39,10 @@ pub fn own_card(run: &Run, story: &mut Story) -> Result<()> {
     play(run, story, WITH_NETWORKS, &deb::package()?, include_str!("guest/own-card.txt"))
 }
 
-/// Hypervisors with a bridge, a corosync, and images on GFS2.
+/// Hypervisors with a bridge, a corosync, and images on a GFS2 whose disk is unplugged.
 pub fn kvm_hosts(run: &Run, story: &mut Story) -> Result<()> {
-    play(run, story, WITH_NETWORKS, &deb::package()?, include_str!("guest/kvm-hosts.txt"))
+    let steps = [include_str!("guest/kvm-hosts.txt"), include_str!("guest/unplug.txt")];
+    play(run, story, WITH_NETWORKS, &deb::package()?, &steps.concat())
 }
 
 /// A service on LVM and open-iscsi, and the boots that go wrong.
@@ -50,7 +51,7 @@ pub fn open_iscsi(run: &Run, story: &mut Story) -> Result<()> {
     play(run, story, WITH_ISCSI, &deb::package()?, &steps.concat())
 }
 
-/// The same service with dracut, NetworkManager, firewalld and the rpm.
+/// A service on LVM and open-iscsi, with dracut, NetworkManager, firewalld and the rpm.
 pub fn like_rhel(run: &Run, story: &mut Story) -> Result<()> {
     let steps = [include_str!("guest/rhel.txt"), include_str!("guest/service.txt"), include_str!("guest/rpm.txt")];
     play(run, story, LIKE_RHEL, &rpm::both(&paths::lab())?[0], &steps.concat())
@@ -65,5 +66,7 @@ fn play(run: &Run, story: &mut Story, system: System, package: &Path, steps: &st
     })?);
     let options = LabOptions { board: BOARD.into(), data_bytes: DISK_BYTES, installed, ..run.options(3, None) };
     let lab = Lab::prepare(&LabOptions { two_cards, own_initiator: !two_cards, ..options })?;
+    // A hypervisor is one initiator for a VM, however often it attaches the disk.
+    two_cards.then(|| lab.keep_isids()).transpose()?;
     transcript::run(run, story, lab, steps)
 }

@@ -118,6 +118,12 @@ iscsi() {
 	udevadm wait /dev/sda
 }
 
+# Gives the first name of a SCSI disk to a stranger.
+take_sda() {
+	modprobe scsi_debug
+	udevadm wait /dev/sda
+}
+
 # Fails if the agent has logged a warning. The arguments are for journalctl.
 quiet() {
 	journalctl -q -t quorate "$@" | grep -q .
