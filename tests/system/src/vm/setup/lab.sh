@@ -37,8 +37,9 @@ by_ifupdown() {
 		>>/etc/network/interfaces
 }
 
+# nmcli 1.42 prints its warnings into the profile.
 profile() {
-	(umask 077 && nmcli --offline connection add con-name "$1" ifname "$@" \
+	(umask 077 && nmcli --offline connection add con-name "$1" ifname "$@" | grep -v ^Warning \
 		>"/etc/NetworkManager/system-connections/lab-$1.nmconnection")
 }
 
