@@ -16,7 +16,7 @@ use crate::drv::disk::emu::EmuDisk;
 use crate::drv::disk::nvme::NvmeDisk;
 use crate::drv::disk::scan;
 use crate::drv::disk::sg::SgDisk;
-use crate::drv::disk::{multipath, qdisk, wwid};
+use crate::drv::disk::{multipath, qdisk};
 use crate::drv::os::boot::{DeviceName, resolve_device};
 use crate::scsi::{PrCommand, PrError, PrOutcome};
 
@@ -217,13 +217,13 @@ pub fn target_opener(
     let name = cluster.data.get(index)?.device.clone();
     let emulated = emulate.map(|dir| emulated_path(dir, &name));
     let timeout_ms = cluster.timing.io_timeout_ms;
-    let (mut reported, mut first) = (None, None);
+    let (mut reported, mut identity) = (None, scan::Identity::default());
     Some(Box::new(move || {
         let opened: io::Result<Box<dyn Target>> = if let Some(path) = &emulated {
             EmuDisk::open(path, nexus_of(node)).map(|disk| Box::new(disk) as _)
         } else {
             path_of(&name).and_then(|path| {
-                check_identity(&mut first, wwid::of(&path))?;
+                identity.check(&path)?;
                 if let Some(namespace) = NvmeDisk::open(&path)? {
                     return Ok(Box::new(namespace) as _);
                 }
@@ -234,22 +234,6 @@ pub fn target_opener(
         log_once(&mut reported, "data disk", &name, &opened);
         opened
     }))
-}
-
-/// Remembers the WWID of a data disk, and refuses any other. The name of a disk that was unplugged may go to a
-/// stranger, on which every fence would look proven.
-fn check_identity(first: &mut Option<String>, found: Option<String>) -> io::Result<()> {
-    match (&first, found) {
-        (None, found) => *first = found,
-        (Some(first), Some(found)) if *first != found => {
-            return Err(io::Error::other(format!(
-                "this was {first}, but is {found} now; attach the former, or reboot"
-            )));
-        }
-        // A multipath map has no WWID of its own.
-        (Some(_), _) => {}
-    }
-    Ok(())
 }
 
 /// Finds the quorum disk by label among the disks of this machine, or in emulation among the files in the directory.
@@ -374,14 +358,6 @@ mod tests {
         assert_eq!(missing("lun:99999"), "no SCSI disk has this LUN");
         assert_eq!(missing("wwid:naa.0"), "no disk has this WWID");
         assert!(missing("lun:99999-part1").ends_with("no such partition on it"));
-    }
-
-    #[test]
-    fn another_disk_cannot_take_the_name_of_a_data_disk() {
-        let mut first = None;
-        let found = [None, Some("a"), Some("b"), None, Some("b"), Some("a")];
-        let is_taken = found.map(|wwid| check_identity(&mut first, wwid.map(String::from)).is_ok());
-        assert_eq!(is_taken, [true, true, false, true, false, true]);
     }
 
     #[test]

@@ -23,6 +23,7 @@ pub struct Multipath {
     events: Option<String>,
     /// The registration that was made while the disk had no map.
     registered: Option<(PrKey, bool)>,
+    identity: scan::Identity,
     /// The last reason for a refusal that was logged.
     refusal: String,
     /// A path whose device was deleted still counts as missing.
@@ -64,6 +65,7 @@ impl Multipath {
             timeout_ms,
             events: None,
             registered: None,
+            identity: scan::Identity::default(),
             refusal: String::new(),
             most_in_use: 0,
             map: None,
@@ -127,6 +129,8 @@ impl Multipath {
 
     fn find_map(&mut self) -> Option<Box<Map>> {
         let device = boot::resolve_device(&self.name).ok()??;
+        // `directly` refuses such a disk too, and logs it.
+        self.identity.check(&device).ok()?;
         scan::multipath_map(&device)?;
         match multipath::check_map(&device) {
             Ok(wwid) => {

@@ -128,6 +128,30 @@ pub fn same_disk(a: &Path, b: &Path) -> bool {
     (one.dev(), one.ino()) == (other.dev(), other.ino())
 }
 
+/// The WWID that a data disk had first. The name of a disk that was unplugged may go to a stranger, on which every
+/// fence would look proven.
+#[derive(Default)]
+pub struct Identity(Option<String>);
+
+impl Identity {
+    /// Fails if this disk, partition or multipath map is on another disk than before.
+    pub fn check(&mut self, path: &Path) -> std::io::Result<()> {
+        self.compare(units(path).iter().find_map(|unit| super::wwid::of_disk(unit)))
+    }
+
+    fn compare(&mut self, found: Option<String>) -> std::io::Result<()> {
+        match (&self.0, found) {
+            (None, found) => self.0 = found,
+            (Some(first), Some(found)) if *first != found => {
+                let why = format!("this was {first}, but is {found} now; attach the former, or reboot");
+                return Err(std::io::Error::other(why));
+            }
+            (Some(_), _) => {}
+        }
+        Ok(())
+    }
+}
+
 /// True if both paths lead to the same disk, or one to a partition of the other.
 pub fn overlap(a: &Path, b: &Path) -> bool {
     let dir = |path| {
@@ -271,6 +295,14 @@ mod tests {
         assert_eq!(removed(), [true, false, true, false]);
         fs::remove_dir_all(&root).unwrap();
         assert_eq!(removed(), [false; 4], "without sysfs nothing is known");
+    }
+
+    #[test]
+    fn another_disk_cannot_take_the_name_of_a_data_disk() {
+        let mut identity = Identity::default();
+        let found = [None, Some("a"), Some("b"), None, Some("b"), Some("a")];
+        let is_taken = found.map(|wwid| identity.compare(wwid.map(String::from)).is_ok());
+        assert_eq!(is_taken, [true, true, false, true, false, true]);
     }
 
     #[test]

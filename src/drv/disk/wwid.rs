@@ -46,7 +46,7 @@ pub fn attribute(dir: &Path, file: &str) -> Option<String> {
 }
 
 /// SCSI disks have the first file, NVMe namespaces the second.
-fn of_disk(disk: &Path) -> Option<String> {
+pub(super) fn of_disk(disk: &Path) -> Option<String> {
     name(&attribute(disk, "device/wwid").or_else(|| attribute(disk, "wwid"))?)
 }
 
