@@ -62,7 +62,9 @@ pub fn held(cx: &Context<'_>) -> Option<PathBuf> {
 
 /// True if the kernel has removed the device that the resource holds, or all disks below it.
 pub fn has_lost(cx: &Context<'_>) -> bool {
-    cx.memory().device.is_some() && held(cx).is_none_or(|path| scan::is_removed(&path))
+    let is_gone =
+        |id: DeviceId| matches!(in_sysfs(id.number).try_exists(), Ok(false)) && Path::new("/sys/dev").exists();
+    cx.memory().device.is_some_and(is_gone) || held(cx).is_some_and(|path| scan::is_removed(&path))
 }
 
 /// Opens a device. The kernel refuses with EBUSY while it is mounted anywhere, even in another mount namespace.

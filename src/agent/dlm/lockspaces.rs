@@ -382,10 +382,13 @@ fn scan(
     }
     // A refused lockspace never gets into the table, so the core does not hear of it.
     coverage.check(files, &mut seen, &mut |news| _ = shared.state().news.push_back(news));
-    // Such a file system can never write its journal back. Left to itself, a GFS2 would withdraw at its next write, and
-    // give up its locks without waiting for the replay, because that wait reads the disk (fs/gfs2/util.c
-    // signal_our_withdraw).
-    coverage.removed().for_each(|name| shared.state().table.leaves(name, true));
+    // Such a file system can never write its journal back. One that still waits to join has not touched it.
+    for name in coverage.removed() {
+        let table = &mut shared.state().table;
+        if matches!(table.stage(name), Some(Stage::In | Stage::Leaves { .. })) {
+            table.leaves(name, true);
+        }
+    }
     let known: heapless::Vec<LockspaceName, ENTRIES_MAX> =
         shared.state().table.entries().iter().map(|entry| entry.name).collect();
     // The log is read after listing the directories and before adding new lockspaces to the table. A lockspace logs

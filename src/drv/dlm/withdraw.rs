@@ -48,16 +48,23 @@ impl Withdrawals {
 /// Lists the lockspaces of all file systems that are withdrawing and leave a dirty journal for other nodes to replay.
 ///
 /// GFS2 has done this since Linux 6.19, which also added the acknowledgement timeout and its sysfs file
-/// (fs/gfs2/sys.c). Earlier versions made the other nodes replay the journal themselves.
+/// (fs/gfs2/sys.c). Earlier versions make the other nodes replay the journal, and read the disk to learn when that is
+/// done. After an error of that disk they give up their locks without knowing.
 pub fn journals_left(files: &mut impl Files, each: &mut dyn FnMut(LockspaceName)) {
     for (table, _) in withdrawn(files) {
-        let mut buffer = [0; 32];
-        let leaves = read(files, &path(&[GFS2_DIR, "/", &table, "/tune/withdraw_helper_timeout"]), &mut buffer).is_ok();
+        let (file, mut buffer) = (|name| path(&[GFS2_DIR, "/", &table, name]), [0; 2048]);
+        let leaves = read(files, &file("/tune/withdraw_helper_timeout"), &mut buffer).is_ok()
+            || read(files, &file("/status"), &mut buffer).is_ok_and(has_failed_write);
         // The lock table name is `cluster:lockspace`.
         if let Some(name) = table.rsplit(':').next().and_then(LockspaceName::new).filter(|_| leaves) {
             each(name);
         }
     }
+}
+
+/// True if a write of the journal or of metadata has failed (fs/gfs2/sys.c status_show).
+fn has_failed_write(status: &str) -> bool {
+    status.split_once("sd_log_error:").is_some_and(|(_, code)| !code.trim_ascii_start().starts_with('0'))
 }
 
 /// The lockspace of a withdrawing GFS2 whose journal nobody has replayed, if this line of the kernel log says so.

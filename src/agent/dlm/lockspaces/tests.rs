@@ -319,10 +319,24 @@ fn a_file_system_whose_disk_is_removed_leaves_its_journal() {
     let (dirs, files) = (vec![("storage".into(), 1)], vec![(GFS2_ID.into(), Ok("254:0\n"))]);
     let mut kernel = FakeKernel { dirs, files, ..FakeKernel::default() };
     let mut coverage = Coverage::with("vault", &devices);
-    let failed = Happened::Offline { name: name(), failed: true };
-    for (is_removed, want) in [(false, Some(Happened::Online(name()))), (false, None), (true, Some(failed))] {
+    let mut after_scan = |is_removed| {
         devices.is_removed.set(is_removed);
         super::scan(&shared, &mut kernel, &mut coverage, 0, &[name()]);
-        assert_eq!(shared.state().table.next_event(None), want);
+        shared.state().table.next_event(None)
+    };
+    assert_eq!([false, true].map(&mut after_scan), [Some(Happened::Online(name())), None], "it waits to join");
+    shared.state().table.done(name(), Some(Stage::Enters), true, Ok(()));
+    assert_eq!([false, true].map(after_scan), [None, Some(Happened::Offline { name: name(), failed: true })]);
+}
+
+#[test]
+fn an_older_gfs2_that_withdraws_after_a_failed_write_leaves_its_journal() {
+    for (status, leaves) in [("sd_log_error:   0\n", false), ("sd_log_error:   -5\n", true), ("sd_log_error: 10", true)]
+    {
+        let (shared, mut kernel) = entered();
+        (kernel.withdrawn, kernel.files) = (true, vec![("/sys/fs/gfs2/vault:storage/status".into(), Ok(status))]);
+        scan(&shared, &mut kernel, 1_000, &[]);
+        let want = leaves.then_some(Happened::Offline { name: name(), failed: true });
+        assert_eq!(shared.state().table.next_event(None), want, "{status}");
     }
 }

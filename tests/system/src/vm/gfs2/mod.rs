@@ -45,7 +45,7 @@ struct Trial {
     run: fn(&mut Story, &Stage<'_>) -> Result<()>,
 }
 
-const TRIALS: [Trial; 18] = [
+const TRIALS: [Trial; 19] = [
     Trial { name: "form", what: "files written by one node are immediately visible to all others", run: form::run },
     Trial { name: "outside", what: "the volume of the file system grows beyond the data disk", run: outside::run },
     Trial { name: "pause", what: "the holder of the reservation is paused while it writes", run: faults::pause },
@@ -62,6 +62,7 @@ const TRIALS: [Trial; 18] = [
     Trial { name: "leaving", what: "a node fails while another one unmounts", run: moments::leaving },
     Trial { name: "remount", what: "all nodes unmount one after the other and mount again", run: moments::remount },
     Trial { name: "withdraw", what: "GFS2 withdraws on one node, but the node keeps running", run: withdraw::run },
+    Trial { name: "failed-write", what: "GFS2 withdraws because its disk fails", run: withdraw::after_failed_write },
     Trial { name: "by-hand", what: "one node leaves and one is fenced at an operator's request", run: by_hand::run },
     Trial { name: "last-man", what: "nodes fail until one is left; then they return", run: last_man::run },
     Trial {

@@ -7,9 +7,11 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 use quorate_guest::line::Command;
-use quorate_lab::machines::BOOT_WITHIN;
+use quorate_lab::machines::{BOOT_WITHIN, Machines};
 use quorate_lab::story::Story;
+use quorate_lab::vm::lab::Which;
 use quorate_lab::vm::line::Asked;
+use quorate_lab::vm::relay::Path;
 use quorate_lab::watch::BOOTS;
 
 use super::FILE_SYSTEM;
@@ -31,12 +33,25 @@ pub fn run(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
         if leaves_its_journal(&release)? { newer.push(id) } else { older.push(id) }
     }
     stage.works_on(&stage.ids())?;
-    newer.last().map_or(Ok(()), |&node| resets(story, stage, node))?;
+    newer.last().map_or(Ok(()), |&node| resets(story, stage, node, withdraw))?;
     match older[..] {
         [] => Ok(()),
-        [node] => resets(story, stage, node),
+        [node] => resets(story, stage, node, withdraw),
         [.., node] => stays(story, stage, node),
     }
+}
+
+/// With a disk that fails, any kernel is reset, and before it gives up its locks.
+pub fn after_failed_write(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
+    let (lab, node) = (stage.watch.lab, 2);
+    let start = lab.log_length(node);
+    resets(story, stage, node, |story, stage, node| {
+        stage.watch.lab.set_path(&[node], Which::Data, Path::Errors)?;
+        story.did(format_args!("made the reads and writes of node {node} fail"));
+        stage.line(node)?.send(&Command::Write { file: format!("{}/before", stage.directory()), text: "lost".into() })
+    })?;
+    ensure!(!lab.log_since(node, start)?.contains("Requesting recovery"), "GFS2 has given up its locks first");
+    Ok(())
 }
 
 /// Whether the GFS2 of this Linux release asks the control daemon to have its journal replayed (`gfs2_withdraw_func` in
@@ -58,7 +73,12 @@ fn withdraw(story: &Story, stage: &Stage<'_>, node: u8) -> Result<Asked> {
 }
 
 /// The agent resets the machine. The others replay the journal and continue before the node has returned.
-fn resets(story: &mut Story, stage: &Stage<'_>, node: u8) -> Result<()> {
+fn resets(
+    story: &mut Story,
+    stage: &Stage<'_>,
+    node: u8,
+    fault: fn(&Story, &Stage<'_>, u8) -> Result<Asked>,
+) -> Result<()> {
     let (watch, ids) = (stage.watch, stage.ids());
     let left = watch.but(&[node]);
     // Linux 7.3 fails with a BUG in `finish_xmote` (fs/gfs2/glock.c) if another node requests a lock at this moment.
@@ -68,8 +88,9 @@ fn resets(story: &mut Story, stage: &Stage<'_>, node: u8) -> Result<()> {
     // Synced, but still only in the journal.
     stage.ask(node, &Command::Write { file: file("before"), text: "withdrawn".into() })?;
     let since = Instant::now();
-    withdraw(story, stage, node)?;
+    fault(story, stage, node)?;
     let why = watch.wait_for_line(node, JOURNAL_LEFT, &console, RECOVERED_WITHIN)?;
+    watch.lab.set_path(&[node], Which::Data, Path::Good)?;
     story.saw(format_args!("node {node}: {why}"));
     // The node may have booted before the others detect its loss. Then a single view evicts the old incarnation and
     // admits the new one.
