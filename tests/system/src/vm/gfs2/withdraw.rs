@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 use quorate_guest::line::Command;
-use quorate_lab::machines::{BOOT_WITHIN, Machines};
+use quorate_lab::machines::BOOT_WITHIN;
 use quorate_lab::story::Story;
 use quorate_lab::vm::lab::Which;
 use quorate_lab::vm::line::Asked;
@@ -43,14 +43,14 @@ pub fn run(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
 
 /// With a disk that fails, any kernel is reset, and before it gives up its locks.
 pub fn after_failed_write(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
-    let (lab, node) = (stage.watch.lab, 2);
-    let start = lab.log_length(node);
+    let (node, lines) = (2, stage.marks()?);
     resets(story, stage, node, |story, stage, node| {
         stage.watch.lab.set_path(&[node], Which::Data, Path::Errors)?;
         story.did(format_args!("made the reads and writes of node {node} fail"));
         stage.line(node)?.send(&Command::Write { file: format!("{}/before", stage.directory()), text: "lost".into() })
     })?;
-    ensure!(!lab.log_since(node, start)?.contains("Requesting recovery"), "GFS2 has given up its locks first");
+    let was_asked = stage.kernel(1, &lines)?.iter().any(|line| line.contains("Some node has withdrawn"));
+    ensure!(!was_asked, "GFS2 has given up its locks first");
     Ok(())
 }
 
