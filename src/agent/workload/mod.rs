@@ -109,9 +109,9 @@ impl Workload {
         }
     }
 
-    /// True if the gate is open, and the agent has mounted all that it is to mount.
+    /// True if the agent has mounted all that it is to mount.
     pub fn is_mounted(&self) -> bool {
-        self.gate_open && (!self.wanted || self.mounts.are_there())
+        !self.wanted || self.mounts.are_there()
     }
 
     /// True between `close` and `reopen`.

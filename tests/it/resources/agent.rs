@@ -95,6 +95,22 @@ fn a_service_follows_the_system_and_stops_before_its_node_leaves() {
 }
 
 #[test]
+fn a_node_that_joins_without_its_data_disk_is_not_said_to_be_booting() {
+    isolated(|| {
+        let lab = Lab::new("no-disk", 2, |cluster| {
+            configure(cluster, &service(&[program()]));
+            tolerate_stalls(cluster);
+        });
+        let _first = lab.start(1);
+        wait_until("the service runs", || exists("/run/my-vm1"));
+        // The first agent keeps it open.
+        std::fs::remove_file(lab.dir.join("data.img")).unwrap();
+        let _second = lab.start(2);
+        wait_until("the peer is told", || lab.quorate(1, &["services"]).1.contains("my-vm2: it has no data disk"));
+    });
+}
+
+#[test]
 fn a_daemon_survives_its_start_and_inherits_nothing() {
     isolated(|| {
         let lab = lab(&[program()]);
