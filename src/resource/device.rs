@@ -95,6 +95,9 @@ pub fn require_fenced(path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
     if cx.task.emulated || is_on_data_disks(path, &cx.task.data) {
         return Ok(());
     }
+    if scan::is_removed(path) {
+        return Err(Fault::NoDevice);
+    }
     Err(cx.fault(Fault::NotFenced, format_args!("{} is not entirely on [[data]] disks", path.display())))
 }
 
