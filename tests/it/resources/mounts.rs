@@ -378,9 +378,9 @@ fn a_volume_group_is_taken_over_before_it_is_activated() {
             esac; echo "$*" >>/run/calls"#;
         script("/usr/local/sbin/lvm", lvm);
         script("/usr/local/sbin/dmsetup", "exit 1");
-        sh("mount -t tmpfs none /sys/block");
         let mut rig = Rig::new(Kind::Lvm(text("my-vg")));
         rig.expect(Start, Failed(NotFenced));
+        sh("mount -t tmpfs none /sys/block; mount --bind /sys/block /sys/class/block");
         rig.task.data.push(text(&disk.path)).unwrap();
         for (operation, want) in [(Probe, Done), (Stop, Done), (Start, Done), (Check, Done), (Probe, Found)] {
             rig.expect(operation, want);
@@ -392,6 +392,8 @@ fn a_volume_group_is_taken_over_before_it_is_activated() {
             ["vgchange --yes --systemid my-vm1", "vgchange --setautoactivation n", "vgchange --activate y"]
         );
         assert!(calls.contains(r#"system_id="my-vm1" extra_system_ids=["my-vm2"]"#), "{calls}");
+        sh("mkdir /sys/block/x/slaves; ln -s gone /sys/block/x/slaves/sdb");
+        assert_eq!(rig.expect(Check, Failed(NoDevice)), "the disks of my-vg were removed");
         let limit_ms = std::mem::replace(&mut rig.limit_ms, 100);
         rig.expect(Stop, Failed(Busy));
         script("/usr/local/sbin/dmsetup", "rm -r /sys/block/x");
