@@ -5,6 +5,9 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use quorate_lab::local::Cluster;
 
+/// A node evicts nobody for this long after it has joined, and it may be the next coordinator.
+const GRACE: Duration = Duration::from_secs(3);
+
 /// The resources used by five idle agents.
 pub struct Idle {
     /// The resident memory of the largest agent.
@@ -21,8 +24,7 @@ pub struct Idle {
     pub cpu_percent: f64,
 }
 
-/// Starts all nodes, and measures them before and after an idle period. This is the only fixed wait in this program;
-/// all others are for a condition.
+/// Starts all nodes, and measures them before and after an idle period.
 pub fn idle(cluster: &mut Cluster, time: Duration) -> Result<Idle> {
     let ids = cluster.ids();
     for &id in &ids {
@@ -65,6 +67,7 @@ pub fn activations(cluster: &mut Cluster, times: u32) -> Result<Vec<u128>> {
     cluster.wait_active(&ids)?;
     let mut all = Vec::new();
     for _ in 0..times {
+        std::thread::sleep(GRACE);
         let holder = cluster.data[0].registrations()?.holder().context("no node holds the reservation")?;
         let survivors: Vec<u8> = ids.iter().copied().filter(|id| *id != holder).collect();
         let paused = cluster.pause(holder)?;
