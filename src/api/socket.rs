@@ -32,7 +32,7 @@ pub const DIRECTORY: &str = "/run/quorate";
 pub const REQUEST_BYTES_MAX: usize = 256;
 /// Bytes of the longest answer: 64 nodes with long names, 1024 keys, a full event log. A unix socket accepts more
 /// than that at once (net.core.wmem_default, 208 KiB), so one write is enough.
-pub const ANSWER_BYTES_MAX: usize = 112 * 1024;
+pub const ANSWER_BYTES_MAX: usize = 160 * 1024;
 /// A client waits this long for a complete answer, then reports that the agent is hung.
 pub const DEADLINE: Duration = Duration::from_secs(2);
 /// The agent hangs up on a client that stalls between connecting and sending. It has not seen the request then.

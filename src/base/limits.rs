@@ -29,11 +29,17 @@ pub const INTERFACE_BYTES_MAX: usize = 15;
 /// File systems that the agent mounts once the gate is open.
 pub const MOUNTS_MAX: usize = 4;
 /// Services that fail over.
-pub const SERVICES_MAX: usize = 16;
+pub const SERVICES_MAX: usize = 32;
 /// Resources of one service.
-pub const RESOURCES_MAX: usize = 8;
+pub const RESOURCES_MAX: usize = 32;
+/// Resources of all services. An address or a port takes a process, and up to three of the agent's 1024 descriptors.
+pub const ALL_RESOURCES_MAX: usize = 256;
+/// Bytes of the parameters of a resource agent, with one between any two.
+pub const PARAMETERS_BYTES_MAX: usize = 1024;
+/// Bytes of the resources of one service in a compiled configuration.
+pub const RESOURCES_BYTES_MAX: usize = 8 * 1024;
 /// Bytes of all services in a compiled configuration.
-pub const SERVICES_BYTES_MAX: usize = 12 * 1024;
+pub const SERVICES_BYTES_MAX: usize = 28 * 1024;
 /// Bytes kept of each line that a heuristic's program prints.
 pub const OUTPUT_LINE_BYTES_MAX: usize = 96;
 /// Bytes of a line that an operation on a resource adds to the event log.
@@ -53,7 +59,7 @@ pub const PAGE_LOCKSPACES_MAX: usize = 8;
 /// Bytes of a lockspace name (the kernel's DLM_LOCKSPACE_LEN).
 pub const LOCKSPACE_NAME_BYTES_MAX: usize = 64;
 /// Bytes of an encoded configuration, including its envelope.
-pub const BLOB_BYTES_MAX: usize = 16 * 1024;
+pub const BLOB_BYTES_MAX: usize = 32 * 1024;
 /// Events kept in the event log.
 pub const TRACE_RING: usize = 128;
 /// Actions that one step of the core may emit. One half is for a reply to every peer and an order for every lockspace,

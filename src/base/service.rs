@@ -21,57 +21,82 @@ impl ServiceId {
     }
 }
 
-/// Services by their index in the configuration.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
-pub struct ServiceSet(pub u16);
+/// Defines a set of indices below `$max`.
+macro_rules! index_set {
+    ($(#[$doc:meta])* $set:ident, $max:expr) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+        pub struct $set(pub u32);
 
-const _: () = assert!(SERVICES_MAX <= u16::BITS as usize);
+        impl $set {
+            /// The empty set.
+            pub const EMPTY: $set = $set(0);
+            /// Every index that there can be.
+            pub const ALL: $set = $set(u32::MAX >> (u32::BITS as usize - $max));
 
-impl ServiceSet {
-    /// No service.
-    pub const EMPTY: ServiceSet = ServiceSet(0);
+            /// The set containing only this index.
+            pub const fn of(index: usize) -> $set {
+                $set(1 << index)
+            }
 
-    /// The set containing only this service.
-    pub const fn of(index: usize) -> ServiceSet {
-        ServiceSet(1 << index)
-    }
+            /// Is it in the set?
+            pub const fn contains(self, index: usize) -> bool {
+                self.0 >> index & 1 == 1
+            }
 
-    /// Is it in the set?
-    pub const fn contains(self, index: usize) -> bool {
-        self.0 >> index & 1 == 1
-    }
+            /// Is the set empty?
+            pub const fn is_empty(self) -> bool {
+                self.0 == 0
+            }
 
-    /// Is the set empty?
-    pub const fn is_empty(self) -> bool {
-        self.0 == 0
-    }
+            /// Adds or removes an index.
+            pub fn set(&mut self, index: usize, is_in: bool) {
+                self.0 = if is_in { self.0 | 1 << index } else { self.0 & !(1 << index) };
+            }
 
-    /// Adds or removes a service.
-    pub fn set(&mut self, index: usize, is_in: bool) {
-        self.0 = if is_in { self.0 | 1 << index } else { self.0 & !(1 << index) };
-    }
+            /// The indices that are in both sets.
+            pub const fn intersection(self, other: $set) -> $set {
+                $set(self.0 & other.0)
+            }
 
-    /// The services in either set.
-    pub const fn union(self, other: ServiceSet) -> ServiceSet {
-        ServiceSet(self.0 | other.0)
-    }
+            /// The indices that are not in the other set.
+            pub const fn without(self, other: $set) -> $set {
+                $set(self.0 & !other.0)
+            }
 
-    /// The indices, ascending.
-    pub fn iter(self) -> impl Iterator<Item = usize> {
-        (0..SERVICES_MAX).filter(move |index| self.contains(*index))
-    }
+            /// The lowest index.
+            pub fn first(self) -> Option<usize> {
+                (!self.is_empty()).then_some(self.0.trailing_zeros() as usize)
+            }
+
+            /// The highest index.
+            pub fn last(self) -> Option<usize> {
+                self.0.checked_ilog2().map(|index| index as usize)
+            }
+
+            /// The indices, ascending.
+            pub fn iter(self) -> impl Iterator<Item = usize> {
+                (0..self.last().map_or(0, |last| last + 1)).filter(move |index| self.contains(*index))
+            }
+        }
+
+        impl FromIterator<usize> for $set {
+            fn from_iter<I: IntoIterator<Item = usize>>(indices: I) -> $set {
+                $set(indices.into_iter().fold(0, |bits, index| bits | 1 << index))
+            }
+        }
+
+        impl fmt::Debug for $set {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.debug_set().entries(self.iter()).finish()
+            }
+        }
+    };
 }
 
-impl FromIterator<usize> for ServiceSet {
-    fn from_iter<I: IntoIterator<Item = usize>>(indices: I) -> ServiceSet {
-        indices.into_iter().fold(ServiceSet::EMPTY, |set, index| set.union(ServiceSet::of(index)))
-    }
-}
-
-impl fmt::Debug for ServiceSet {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.iter()).finish()
-    }
+index_set! {
+    /// Services by their index in the configuration.
+    ServiceSet, SERVICES_MAX
 }
 
 /// An operation on a resource. Each may be repeated: starting what runs and stopping what is stopped succeed.

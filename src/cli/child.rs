@@ -85,9 +85,11 @@ fn guard_units(file: &str, units: &str) -> Result<Exit, Failure> {
     let unguarded = |why: &dyn Display| (Exit::Config, format!("cannot guard the units of {file}: {why}"));
     let bytes = std::fs::read(file).map_err(|why| unguarded(&why))?;
     let cluster = blob::decode(&bytes).map_err(|why| unguarded(&why))?;
-    for resource in cluster.services.iter().flat_map(|service| service.resources) {
-        if let Kind::Unit(name) = &resource.kind {
-            Unit(name).guard_in(units).map_err(|why| unguarded(&why))?;
+    for service in cluster.services.iter() {
+        for kind in service.kinds() {
+            if let Kind::Unit(name) = kind {
+                Unit(&name).guard_in(units).map_err(|why| unguarded(&why))?;
+            }
         }
     }
     Ok(Exit::Ok)

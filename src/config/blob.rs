@@ -132,6 +132,9 @@ pub fn decode(bytes: &[u8]) -> Result<Cluster, BlobError> {
 
 /// Checks the configuration, and that the nodes are sorted.
 fn accept(cluster: &Cluster) -> Result<(), BlobError> {
+    if !cluster.services.is_well_formed() {
+        return Err(BlobError::Payload);
+    }
     check::cluster(cluster).map_err(BlobError::Check)?;
     if cluster.nodes.is_sorted_by_key(|node| node.id) { Ok(()) } else { Err(BlobError::Order) }
 }

@@ -4,12 +4,14 @@
 use core::fmt::{self, Display, Write};
 
 use heapless::{String, Vec};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::heuristic::Probe;
 use super::hook::Kinds;
 use super::keys::{Key, Setting};
 use super::program::CommandLine;
-use super::service::{Kind, Services};
+use super::service::{Kind, Packed};
 use super::{Address, Cluster, Demand, Login, Timing, Watchdog, Workload};
 use crate::base::{ClusterId, NodeId, ServiceSet, mac};
 
@@ -247,11 +249,13 @@ impl<const BYTES: usize, const N: usize> Show for Vec<String<BYTES>, N> {
     }
 }
 
-impl Show for Services {
+impl<T: IsTable + Serialize + DeserializeOwned, const COUNT: usize, const BYTES: usize> Show
+    for Packed<T, COUNT, BYTES>
+{
     fn show(&self, key: &'static Key, out: &mut Lines<'_>) -> fmt::Result {
-        (1..).zip(self.iter()).try_for_each(|(at, service)| {
+        (1..).zip(self.iter()).try_for_each(|(at, table)| {
             out.position = Some(at);
-            service.show(key, out)
+            table.show(key, out)
         })
     }
 }

@@ -8,11 +8,11 @@ use super::defaults;
 use super::hook::Kinds;
 use super::keys::{ANY, Key, NEEDED, Setting, Takes, table};
 use super::program::CommandLine;
-use super::service::{Kind, PREFERRED_MAX, Services};
+use super::service::{Kind, PREFERRED_MAX, Packed, Resources, Services};
 use super::{Address, Demand, Login, Probe, Watchdog, Workload};
 use crate::base::limits::{
     DATA_DISKS_MAX, HEURISTICS_MAX, HOOKS_MAX, LABEL_BYTES_MAX, MOUNTS_MAX, NAME_BYTES_MAX, NETWORKS_MAX, NODES_MAX,
-    PATH_BYTES_MAX, RESOURCES_MAX,
+    PATH_BYTES_MAX,
 };
 use crate::base::{ClusterId, NodeId, ServiceSet, mac};
 
@@ -161,7 +161,7 @@ table! {
         /// Time for which a restart is counted, and for which the service stays on its node after a disk fault.
         restart_window_ms: u32 = 600000, 1000..=86400000;
         /// The resources: started in this order, stopped in reverse.
-        resources as "resource": Vec<Resource, RESOURCES_MAX>;
+        resources as "resource": Resources;
     }
 }
 
@@ -266,8 +266,8 @@ impl Setting for Probe {
     ]);
 }
 
-impl Setting for Services {
-    const TAKES: Takes = <Vec<Service, 1>>::TAKES;
+impl<T: Setting, const COUNT: usize, const BYTES: usize> Setting for Packed<T, COUNT, BYTES> {
+    const TAKES: Takes = <Vec<T, COUNT>>::TAKES;
     const DEFAULT: &'static str = "none";
 }
 
@@ -289,7 +289,12 @@ impl Setting for Kind {
         Key::new("interface", Takes::Text, "the one in that subnet", "`address`: network interface."),
         Key::new("unit", Takes::Text, NEEDED, "`unit`: full name of a systemd unit."),
         Key::new("agent", Takes::Text, NEEDED, "`agent`: an OCF resource agent, as `provider:type`."),
-        Key::new("parameters", Takes::List, "none", "`agent`: its parameters, each as `name=value`."),
+        Key::new(
+            "parameters",
+            Takes::List,
+            "none",
+            "`agent`: its parameters, each as `name=value`; 1024 bytes in all.",
+        ),
         Key::new("program", Takes::Text, NEEDED, "`program`: absolute path of an executable."),
         Key::new("arguments", Takes::List, "none", "`program`: arguments before `start`, `stop` or `status`."),
         Key::new("port", Takes::Number, NEEDED, "`port`: TCP port.").within(1, u16::MAX as u32),

@@ -41,7 +41,7 @@ impl Unit {
         self.area_bytes() + (version as usize % PLACES * COPIES + copy) * self.config_bytes()
     }
 
-    /// Bytes of a quorum disk including the configuration area: 197 KiB, or 596 KiB with 4096-byte sectors.
+    /// Bytes of a quorum disk including the configuration area: 394 KiB, or 660 KiB with 4096-byte sectors.
     pub const fn whole_bytes(self) -> usize {
         self.area_bytes() + COPIES_OF_ALL * self.config_bytes()
     }

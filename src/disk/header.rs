@@ -58,7 +58,7 @@ struct HeaderBytes {
     cluster_name: [u8; NAME_BYTES_MAX],
     label: [u8; LABEL_BYTES_MAX],
     host: [u8; HOST_BYTES_MAX],
-    reserved: [u8; 780],
+    reserved: [u8; 1804],
     tag: [u8; TAG_BYTES],
     crc: U32,
 }

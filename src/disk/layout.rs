@@ -4,7 +4,7 @@ use crate::base::NodeId;
 use crate::base::limits::NODES_MAX;
 
 /// Bytes of a record: the header or a slot copy.
-pub const RECORD_BYTES: usize = 1024;
+pub const RECORD_BYTES: usize = 2048;
 /// Largest supported logical sector size in bytes.
 pub const SECTOR_BYTES_MAX: u32 = 4096;
 /// Units of one node: the two copies of its slot.
@@ -17,13 +17,13 @@ const _: () = assert!(RECORD_BYTES <= SECTOR_BYTES_MAX as usize);
 // The area covers the superblocks of GFS2 and btrfs at 64 KiB, so formatting erases them.
 const _: () = assert!(UNITS * RECORD_BYTES > 128 * 1024);
 
-/// The stride between records in bytes: max(1024, logical sector size). Records of different writers never share a
+/// The stride between records in bytes: max(2048, logical sector size). Records of different writers never share a
 /// sector, so no write can overwrite another node's record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Unit(u32);
 
 impl Unit {
-    /// The unit for sectors of up to 1024 bytes.
+    /// The unit for sectors of up to 2048 bytes.
     pub const SMALLEST: Unit = Unit(RECORD_BYTES as u32);
 
     /// The unit for 4096-byte sectors.
@@ -37,7 +37,7 @@ impl Unit {
         Some(Unit(if bytes < RECORD_BYTES as u32 { RECORD_BYTES as u32 } else { bytes }))
     }
 
-    /// Bytes, 1024..=4096.
+    /// Bytes, 2048..=4096.
     pub const fn bytes(self) -> usize {
         self.0 as usize
     }
@@ -53,7 +53,7 @@ impl Unit {
         (1 + UNITS_PER_NODE * highest.get() as usize) * self.bytes()
     }
 
-    /// Bytes of the whole area, and thus the minimum disk size: 129 KiB, or 516 KiB with 4096-byte sectors.
+    /// Bytes of the whole area, and thus the minimum disk size: 258 KiB, or 516 KiB with 4096-byte sectors.
     pub const fn area_bytes(self) -> usize {
         UNITS * self.bytes()
     }

@@ -6,7 +6,7 @@
 //! | (2n - 1) U and the next U | slot of node n, two copies written in turn |
 //! | 129 U and above | configurations |
 //!
-//! U = max(1024, logical sector size), so that records of different writers never share a sector. One
+//! U = max(2048, logical sector size), so that records of different writers never share a sector. One
 //! contiguous read up to the highest configured node returns everything.
 //!
 //! docs/internals/qdisk-format.md documents every field; [`layout`] implements the table above.

@@ -1,4 +1,4 @@
-//! The common layout of all records: 1024 bytes that begin with magic and version, and end with a signature and a
+//! The common layout of all records: 2048 bytes that begin with magic and version, and end with a signature and a
 //! CRC-32C.
 
 use core::fmt;

@@ -38,7 +38,7 @@ impl TermBytes {
     }
 }
 
-/// A view: 443 bytes.
+/// A view: 523 bytes.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(super) struct ViewBytes {
@@ -59,7 +59,7 @@ pub(super) struct ViewBytes {
     directives: [u8; Directives::BYTES],
 }
 
-const _: () = assert!(size_of::<ViewBytes>() == 443);
+const _: () = assert!(size_of::<ViewBytes>() == 523);
 
 impl ViewBytes {
     pub(super) fn put(&mut self, view: &View) {

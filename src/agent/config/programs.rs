@@ -34,9 +34,9 @@ fn check_services(running: &Cluster, next: &Cluster, dir: &Path, file: &Path) ->
     let mut buffer = [0; ALLOWED_BYTES_MAX];
     let (mut read, mut refusal) = (None, None);
     for service in next.services.iter() {
-        for kind in service.kinds() {
+        for ref kind in service.kinds() {
             let (Some(name), word) = (needs_approval(kind, dir), kind.as_str()) else { continue };
-            if running.services.iter().any(|known| known.kinds().any(|known| known == kind)) {
+            if running.services.has(&|known| known == kind) {
                 continue;
             }
             let length = read

@@ -8,11 +8,11 @@ use crate::drv::arena::{CHUNK_BYTES, Usage};
 use crate::drv::os::reset;
 use crate::drv::sys::Arena;
 
-/// Size of the arena: 2.5 MiB in chunks. Unused pages cost no memory. A node uses about 1.3 MiB, and 4 KiB more for
+/// Size of the arena: 3.5 MiB in chunks. Unused pages cost no memory. A node reserves about 2.2 MiB, and 4 KiB more for
 /// each path of a multipath device. The C library needs 32 KiB for each directory being read, which several threads may
 /// do at the same time.
-pub const ARENA_CHUNKS: usize = 1280;
-const _: () = assert!(ARENA_CHUNKS * CHUNK_BYTES == 5 << 19);
+pub const ARENA_CHUNKS: usize = 1792;
+const _: () = assert!(ARENA_CHUNKS * CHUNK_BYTES == 7 << 19);
 
 /// The heap of the process.
 pub static HEAP: Arena<ARENA_CHUNKS> = Arena::new();

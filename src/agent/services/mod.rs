@@ -102,8 +102,8 @@ impl Resources {
         let ready = self.runners.iter_mut().filter_map(|runner| Some((runner.ready()?, runner)));
         let Some((job, runner)) = ready.min_by_key(|(job, _)| job.op) else { return };
         let task = self.services.get(runner.service).and_then(|service| {
-            let resource = service.resources.get(job.resource)?;
-            let mounts = service.resources[..job.resource].iter().filter_map(|earlier| match &earlier.kind {
+            let resource = service.resources.iter().nth(job.resource)?;
+            let mounts = service.resources.iter().take(job.resource).filter_map(|earlier| match &earlier.kind {
                 Kind::Mount { device, directory, .. } => Some([device.clone(), directory.clone()]),
                 _ => None,
             });
@@ -113,7 +113,7 @@ impl Resources {
                 kind: resource.kind.clone(),
                 service: service.name.clone(),
                 resource: job.resource as u8,
-                dependent: service.resources[..job.resource].iter().any(|earlier| !earlier.kind.is_endpoint()),
+                dependent: service.resources.iter().take(job.resource).any(|earlier| !earlier.kind.is_endpoint()),
                 mounts: mounts.collect(),
                 memory: runner.memories[job.resource],
                 trust_stop: resource.trust_stop,
@@ -169,7 +169,7 @@ impl Resources {
 fn guard_units(before: &Services, now: &Services) {
     let mut changed = false;
     for (services, others, guards) in [(before, now, false), (now, before, true)] {
-        for resource in services.iter().flat_map(|service| service.resources) {
+        for resource in services.iter().flat_map(|service| service.resources.iter().collect::<Vec<_>>()) {
             let Kind::Unit(name) = &resource.kind else { continue };
             if others.iter().any(|other| other.resources.iter().any(|other| other.kind == resource.kind)) {
                 continue;

@@ -93,7 +93,7 @@ fn keep(found: &mut Vec<Element>, mut element: Element) -> usize {
 fn left_whole(element: &Element) -> Option<&'static str> {
     match fate(&element.name, "") {
         Some(Fate::Left(reason)) => Some(reason),
-        _ if element.surplus => Some("a cluster has at most 16 services; merge some, or split the cluster"),
+        _ if element.surplus => Some("a cluster has at most 32 services; merge some, or split the cluster"),
         _ if element.name == "fencedevice" && element.get("agent") != Some(SCSI_AGENT) => {
             Some("nodes are fenced only by reservations on the data disks")
         }

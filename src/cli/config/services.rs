@@ -6,7 +6,7 @@ use crate::config::{Cluster, device};
 
 /// The resources of a service and its nodes, in one sentence.
 pub(super) fn summary(service: &Service, cluster: &Cluster) -> String {
-    let kinds: Vec<&str> = service.kinds().map(Kind::as_str).collect();
+    let kinds: Vec<&str> = service.kinds().map(|kind| kind.as_str()).collect();
     let nodes: Vec<&str> = service.nodes.iter().filter_map(|id| Some(cluster.node(*id)?.name.as_str())).collect();
     let nodes = if nodes.is_empty() { "any node".into() } else { nodes.join(", else ") };
     format!("Service {}: {}; on {nodes}", service.name, kinds.join(", "))
@@ -16,7 +16,7 @@ pub(super) fn summary(service: &Service, cluster: &Cluster) -> String {
 pub(super) fn approvals(running: &Cluster, next: &Cluster) -> String {
     let mut lines = String::new();
     for service in next.services.iter() {
-        let is_new = |kind: &&Kind| !running.services.iter().any(|old| old.kinds().any(|old| old == *kind));
+        let is_new = |kind: &Kind| !running.services.has(&|old| old == kind);
         for kind in service.kinds().filter(is_new) {
             lines.extend(kind.approval().map(|name| format!("\n    {} {name}", kind.as_str())));
         }
@@ -32,8 +32,8 @@ pub fn warnings(service: &Service, cluster: &Cluster) -> Vec<String> {
         warn(format_args!("`nodes` has one node, so it cannot fail over; add the others after it"));
     }
     let io_timeout_ms = cluster.timing.io_timeout_ms;
-    for (at, Resource { kind, check_timeout_ms, .. }) in (1..).zip(&service.resources) {
-        if matches!(kind, Kind::Lvm(_) | Kind::Mount { .. }) && *check_timeout_ms <= io_timeout_ms {
+    for (at, Resource { ref kind, check_timeout_ms, .. }) in (1..).zip(service.resources.iter()) {
+        if matches!(kind, Kind::Lvm(_) | Kind::Mount { .. }) && check_timeout_ms <= io_timeout_ms {
             warn(format_args!(
                 "a slow disk would fail the check of resource[{at}]; raise check_timeout_ms above \
                  timing.io_timeout_ms = {io_timeout_ms}"
@@ -43,7 +43,7 @@ pub fn warnings(service: &Service, cluster: &Cluster) -> Vec<String> {
             Kind::Mount { device, .. } => {
                 // Under /dev/mapper a name with a dash need not be a logical volume.
                 if let Some((group, _)) = device::volume(device).filter(|_| !device.starts_with("/dev/mapper/"))
-                    && !service.kinds().any(|kind| matches!(kind, Kind::Lvm(own) if *own == group))
+                    && !service.kinds().any(|kind| matches!(kind, Kind::Lvm(own) if own == group))
                 {
                     warn(format_args!(
                         "nothing keeps other nodes from activating {device}; add a resource with kind = \"lvm\" and \

@@ -26,7 +26,7 @@ pub(super) fn all(cluster: &Cluster, warn: &mut Warn<'_>) {
     });
     for (at, service) in (1..).zip(cluster.services.iter()) {
         for (which, kind) in (1..).zip(service.kinds()) {
-            if let Kind::Mount { file_system, .. } = kind
+            if let Kind::Mount { file_system, .. } = &kind
                 && !file_system.is_empty()
             {
                 warn(mount::known_type(&format_args!("service[{at}].resource[{which}]"), file_system));

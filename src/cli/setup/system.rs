@@ -129,7 +129,7 @@ fn check_card(machine: &Survey, node: &Node, network: usize, plan: &mut Plan) {
 
 /// Whether a service has a volume group.
 pub(super) fn uses_lvm(cluster: &Cluster) -> bool {
-    cluster.services.iter().any(|service| service.kinds().any(|kind| matches!(kind, Kind::Lvm(_))))
+    cluster.services.has(&|kind| matches!(kind, Kind::Lvm(_)))
 }
 
 /// Adds the steps that change the system around quorate.

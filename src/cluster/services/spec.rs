@@ -39,7 +39,7 @@ pub struct ResourceSpec {
 impl ServiceSpec {
     /// Extracts it from a checked configuration.
     pub fn of(service: &Service) -> ServiceSpec {
-        let resource = |&Resource { ref kind, start_ms, stop_ms, check_ms, check_timeout_ms, .. }| ResourceSpec {
+        let resource = |Resource { ref kind, start_ms, stop_ms, check_ms, check_timeout_ms, .. }| ResourceSpec {
             endpoint: kind.is_endpoint(),
             start_ms,
             stop_ms,

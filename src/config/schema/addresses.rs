@@ -29,7 +29,7 @@ pub(super) fn check(cluster: &Cluster, report: &mut dyn Report) {
     for (at, service) in (1..).zip(cluster.services.iter()) {
         for (which, resource) in (1..).zip(service.kinds()) {
             if let Kind::Address { address, prefix, .. } = resource
-                && let Some(kind) = reserved(*address, *prefix)
+                && let Some(kind) = reserved(address, prefix)
             {
                 report.note(refuse!("service[{at}].resource[{which}].address"; "{address} is the {kind} address of a \
                     /{prefix} network"; "write a free address in that network"));

@@ -18,7 +18,7 @@ use crate::base::nearest::nearest;
 use crate::config::keys::Takes;
 
 /// Maximum number of tables and values. Reading takes time in proportion to its square.
-const ENTRIES_MAX: usize = 3072;
+const ENTRIES_MAX: usize = 6144;
 /// Maximum length of a key path in bytes. All valid ones are shorter.
 const KEY_PATH_BYTES_MAX: usize = 64;
 /// Maximum nesting of lists and tables: `service = [{ resource = [{ remove = [] }] }]`.

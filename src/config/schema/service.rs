@@ -4,14 +4,15 @@ use std::format;
 use std::vec::Vec;
 
 use heapless::String;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::names::Value;
 use super::{At, Read, bounded, command};
-use crate::base::limits::{SERVICES_BYTES_MAX, SERVICES_MAX};
 use crate::base::nearest::nearest;
 use crate::base::{NodeId, ServiceSet};
 use crate::config::refusal::{CheckError, refuse};
-use crate::config::service::{Kind, Service, Services};
+use crate::config::service::{Kind, Packed, Resource, Resources, Service, Services};
 
 /// The keys of each kind of resource.
 const KEYS: [(&str, &[&str]); 7] = [
@@ -28,24 +29,41 @@ impl Read for Services {
     const STAND_IN: Option<Self> = Some(Services::NONE);
 
     fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
-        let count = at.elements().count();
-        if count > SERVICES_MAX {
-            let surplus = count - SERVICES_MAX;
-            return refuse!("service"; "{count} are listed, and at most {SERVICES_MAX} are allowed"; "remove {surplus}");
-        }
-        let mut services = Services::NONE;
-        for element in at.elements() {
-            if Service::read(&element)?.is_some_and(|service| !services.push(&service)) {
-                let path = &element.path;
-                return refuse!(
-                    "{path}";
-                    "with this one the services take more than {SERVICES_BYTES_MAX} bytes";
-                    "use shorter paths, or move long arguments and parameters into scripts"
-                );
-            }
-        }
-        Ok(Some(services))
+        packed(at, "the services", Service::read).map(Some)
     }
+}
+
+impl Read for Resources {
+    const STAND_IN: Option<Self> = Some(Resources::NONE);
+
+    fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
+        packed(at, "the resources of the service", Resource::read).map(Some)
+    }
+}
+
+/// Reads a list of tables. `what` names them in a refusal.
+fn packed<T: Serialize + DeserializeOwned, const COUNT: usize, const BYTES: usize>(
+    at: &At<'_>,
+    what: &str,
+    read: fn(&At<'_>) -> Result<Option<T>, CheckError>,
+) -> Result<Packed<T, COUNT, BYTES>, CheckError> {
+    let (path, count) = (&at.path, at.elements().count());
+    if count > COUNT {
+        let surplus = count - COUNT;
+        return refuse!("{path}"; "{count} are listed, and at most {COUNT} are allowed"; "remove {surplus}");
+    }
+    let mut list = Packed::NONE;
+    for element in at.elements() {
+        if read(&element)?.is_some_and(|item| !list.push(&item)) {
+            let path = &element.path;
+            return refuse!(
+                "{path}";
+                "with this one {what} take more than {BYTES} bytes";
+                "use shorter paths, or move long arguments and parameters into scripts"
+            );
+        }
+    }
+    Ok(list)
 }
 
 /// Finds the `[[table]]` whose name is written at `at`, and returns its index.

@@ -14,8 +14,8 @@ use super::parse;
 use crate::config::Cluster;
 use crate::config::refusal::Report;
 
-/// Maximum file size in bytes. The largest configuration is about 50 KB.
-pub const TEXT_BYTES_MAX: usize = 64 * 1024;
+/// Maximum file size in bytes. The largest configuration is about 100 KB.
+pub const TEXT_BYTES_MAX: usize = 128 * 1024;
 
 /// An error in the TOML file, with its location.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,6 +3,7 @@
 use core::fmt::Display;
 
 use super::{Kind, Resource, Service, overlap};
+use crate::base::limits::ALL_RESOURCES_MAX;
 use crate::config::program::{self, printable};
 use crate::config::refusal::{CheckError, Report, bad_name, refuse};
 use crate::config::{Cluster, is_unicast, mount};
@@ -12,6 +13,14 @@ const UNIT_TYPES: [&str; 6] = ["service", "socket", "target", "timer", "path", "
 
 /// Checks all services.
 pub(in crate::config) fn check(cluster: &Cluster, report: &mut dyn Report) {
+    let count: usize = cluster.services.iter().map(|service| service.kinds().count()).sum();
+    if count > ALL_RESOURCES_MAX {
+        return report.note(refuse!(
+            "service";
+            "the services have {count} resources, and at most {ALL_RESOURCES_MAX} are allowed in all";
+            "combine some in a script, or split the cluster"
+        ));
+    }
     for (at, service) in (1..).zip(cluster.services.iter()) {
         report.note(name(at, &service, cluster));
         if report.trusts(&"node.id") {
@@ -20,16 +29,16 @@ pub(in crate::config) fn check(cluster: &Cluster, report: &mut dyn Report) {
         if service.resources.is_empty() && report.trusts(&format_args!("service[{at}].resource")) {
             report.note(refuse!("service[{at}]"; "the service has no resource"; "add a [[service.resource]] below it"));
         }
-        for (index, Resource { kind, trust_stop, .. }) in service.resources.iter().enumerate() {
+        for (index, Resource { ref kind, trust_stop, .. }) in service.resources.iter().enumerate() {
             let path = format_args!("service[{at}].resource[{}]", index + 1);
-            if *trust_stop && !matches!(kind, Kind::Agent { .. } | Kind::Program(_)) {
+            if trust_stop && !matches!(kind, Kind::Agent { .. } | Kind::Program(_)) {
                 report.note(refuse!("{path}.trust_stop"; "only an agent or a program has a stop action that could be \
                     trusted"; "remove it"));
             }
             report.note(overlap::with_cluster(&path, kind, cluster));
             let outcome = resource(&path, kind, cluster, report);
             report.note(outcome);
-            report.note(overlap::within_service(&path, kind, &service.resources[..index]));
+            report.note(overlap::within_service(&path, kind, service.kinds().take(index)));
         }
         for other in cluster.services.iter().take(at - 1) {
             report.note(overlap::between_services(at, &service, &other));

@@ -2,73 +2,46 @@
 
 mod check;
 mod overlap;
+mod packed;
 
 pub(super) use check::check;
+pub use packed::Packed;
 
 use core::net::IpAddr;
 
-use heapless::{String, Vec};
+use heapless::String;
 use serde::{Deserialize, Serialize};
 
 pub use super::{Resource, Service};
 use crate::base::limits::{
-    COMMAND_BYTES_MAX, INTERFACE_BYTES_MAX, NAME_BYTES_MAX, PATH_BYTES_MAX, RESOURCES_MAX, SERVICES_BYTES_MAX,
-    SERVICES_MAX,
+    COMMAND_BYTES_MAX, INTERFACE_BYTES_MAX, NAME_BYTES_MAX, PARAMETERS_BYTES_MAX, PATH_BYTES_MAX, RESOURCES_BYTES_MAX,
+    RESOURCES_MAX, SERVICES_BYTES_MAX, SERVICES_MAX,
 };
 use crate::base::{CRC32C, ServiceId};
 
 /// Maximum length of a service's list of preferred nodes.
 pub const PREFERRED_MAX: usize = 16;
 
-/// The services of a configuration, packed: unpacked they would take 60 KiB in each copy of it.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(try_from = "Vec<u8, SERVICES_BYTES_MAX>")]
-pub struct Services(Vec<u8, SERVICES_BYTES_MAX>);
-
-impl TryFrom<Vec<u8, SERVICES_BYTES_MAX>> for Services {
-    type Error = &'static str;
-
-    /// Accepts only bytes that [`Services::push`] makes.
-    fn try_from(packed: Vec<u8, SERVICES_BYTES_MAX>) -> Result<Services, Self::Error> {
-        let mut services = Services::NONE;
-        let is_exact = unpack(&packed).all(|service| services.push(&service)) && services.0 == packed;
-        if is_exact { Ok(services) } else { Err("invalid services") }
-    }
-}
+/// The services of a configuration, in the order of the file.
+pub type Services = Packed<Service, SERVICES_MAX, SERVICES_BYTES_MAX>;
+/// The resources of a service.
+pub type Resources = Packed<Resource, RESOURCES_MAX, RESOURCES_BYTES_MAX>;
 
 impl Services {
-    /// No services.
-    pub const NONE: Services = Services(Vec::new());
-
-    /// Appends a service. False if there is no room for it.
-    pub fn push(&mut self, service: &Service) -> bool {
-        let mut bytes = [0; size_of::<Service>()];
-        let packed = postcard::to_slice(service, &mut bytes);
-        self.iter().count() < SERVICES_MAX && packed.is_ok_and(|packed| self.0.extend_from_slice(packed).is_ok())
-    }
-
-    /// True if there is no service.
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// The services, in the order of the file.
-    pub fn iter(&self) -> impl Iterator<Item = Service> {
-        unpack(&self.0)
-    }
-
     /// The service with this id.
     pub fn get(&self, id: ServiceId) -> Option<Service> {
         self.iter().find(|service| service.id() == id)
     }
-}
 
-fn unpack(mut packed: &[u8]) -> impl Iterator<Item = Service> {
-    core::iter::from_fn(move || {
-        let (service, behind) = postcard::take_from_bytes(packed).ok()?;
-        packed = behind;
-        Some(service)
-    })
+    /// Does any service have a resource that passes the test?
+    pub fn has(&self, test: &dyn Fn(&Kind) -> bool) -> bool {
+        self.iter().any(|service| service.kinds().any(|kind| test(&kind)))
+    }
+
+    /// True if every byte of these decoded services belongs to one of them.
+    pub(super) fn is_well_formed(&self) -> bool {
+        self.is_exact() && self.iter().all(|service| service.resources.is_exact())
+    }
 }
 
 impl Service {
@@ -78,8 +51,8 @@ impl Service {
     }
 
     /// Its resources without their timeouts.
-    pub fn kinds(&self) -> impl Iterator<Item = &Kind> {
-        self.resources.iter().map(|resource| &resource.kind)
+    pub fn kinds(&self) -> impl Iterator<Item = Kind> {
+        self.resources.iter().map(|resource| resource.kind)
     }
 
     /// CRC-32C of the whole definition.
@@ -89,14 +62,15 @@ impl Service {
 
     /// CRC-32C of the resources without their timeouts. A service is restarted when this changes.
     pub fn resources_digest(&self) -> u32 {
-        digest(&self.kinds().collect::<Vec<_, RESOURCES_MAX>>())
+        self.kinds().fold(0, |before: u32, kind| digest(&(before, kind)))
     }
 }
 
 /// CRC-32C of a service or of a part of one.
 fn digest(part: &impl Serialize) -> u32 {
-    let mut bytes = [0; size_of::<Service>()];
-    CRC32C.checksum(postcard::to_slice(part, &mut bytes).expect("packing makes a service smaller"))
+    // A number may take a byte more in its encoding than in memory.
+    let mut bytes = [0; size_of::<Service>() + 64];
+    CRC32C.checksum(postcard::to_slice(part, &mut bytes).expect("the buffer has room for any service"))
 }
 
 /// The kinds of resources.
@@ -133,7 +107,7 @@ pub enum Kind {
         /// Provider and type, as in `heartbeat:apache`.
         agent: String<PATH_BYTES_MAX>,
         /// `name=value` pairs, separated by NULs.
-        parameters: String<COMMAND_BYTES_MAX>,
+        parameters: String<PARAMETERS_BYTES_MAX>,
     },
     /// A program that takes `start`, `stop` and `status` as its last argument, as an init script does: path and
     /// arguments, with a NUL between them.

@@ -3,7 +3,7 @@
 
 use core::fmt::Display;
 
-use super::{Kind, Resource, Service};
+use super::{Kind, Service};
 use crate::config::Cluster;
 use crate::config::device::{is_in_group, overlap};
 use crate::config::mount::is_below;
@@ -61,16 +61,20 @@ pub(super) fn with_cluster(path: &dyn Display, kind: &Kind, cluster: &Cluster) -
 }
 
 /// Checks a resource against those that its service starts before it.
-pub(super) fn within_service(path: &dyn Display, kind: &Kind, earlier: &[Resource]) -> Result<(), CheckError> {
+pub(super) fn within_service(
+    path: &dyn Display,
+    kind: &Kind,
+    earlier: impl Iterator<Item = Kind>,
+) -> Result<(), CheckError> {
     for (at, other) in (1..).zip(earlier) {
-        if let Some(key) = same(kind, &other.kind) {
+        if let Some(key) = same(kind, &other) {
             return refuse!(
                 "{path}.{key}";
                 "resource[{at}] of this service already uses this {key}";
                 "remove one of the two"
             );
         }
-        if let Some(inner) = contains(kind, &other.kind) {
+        if let Some(inner) = contains(kind, &other) {
             return refuse!(
                 "{path}";
                 "it contains {inner}, which resource[{at}] mounts before it";
@@ -84,8 +88,8 @@ pub(super) fn within_service(path: &dyn Display, kind: &Kind, earlier: &[Resourc
 /// Checks the service at position `at` against another.
 pub(super) fn between_services(at: usize, service: &Service, other: &Service) -> Result<(), CheckError> {
     let name = &other.name;
-    for (number, ours) in (1..).zip(service.kinds()) {
-        for theirs in other.kinds() {
+    for (number, ref ours) in (1..).zip(service.kinds()) {
+        for ref theirs in other.kinds() {
             if let Some(key) = same(ours, theirs) {
                 return refuse!(
                     "service[{at}].resource[{number}].{key}";

@@ -266,7 +266,7 @@ impl BlockFile {
     }
 }
 
-/// True if the file system supports direct I/O with 1024-byte records. With 4096-byte sectors the open succeeds but
+/// True if the file system supports direct I/O with 2048-byte records. With 4096-byte sectors the open succeeds but
 /// reads fail.
 fn takes_direct(file: &File) -> bool {
     let mut record = AlignedBuf::zeroed(Unit::SMALLEST.bytes());

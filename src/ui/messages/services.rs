@@ -56,7 +56,7 @@ impl Display for Plain<&Kind> {
 }
 
 fn kind_of(snapshot: &Snapshot<'_>, id: ServiceId, resource: u8) -> Option<Kind> {
-    Some(snapshot.agent.cluster.services.get(id)?.resources.get(usize::from(resource))?.kind.clone())
+    snapshot.agent.cluster.services.get(id)?.kinds().nth(resource.into())
 }
 
 /// The words and the remedy for a fault that has a meaning of its own for this kind of resource.

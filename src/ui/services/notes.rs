@@ -130,8 +130,8 @@ fn held(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     match report.state {
         State::Starting | State::Stopping if node == row.snapshot.status.node => {
             let busy = (row.snapshot.agent.services.busy_resource)(row.service.id());
-            let Some(resource) = busy.and_then(|at| row.service.resources.get(usize::from(at))) else { return Ok(()) };
-            emit(format_args!("waiting for {}.", Plain(&resource.kind)))
+            let Some(kind) = busy.and_then(|at| row.service.kinds().nth(at.into())) else { return Ok(()) };
+            emit(format_args!("waiting for {}.", Plain(&kind)))
         }
         State::Found => emit(format_args!(
             "active on {on}, where the cluster has not started it. `service start {name}` adopts it, and \

@@ -11,7 +11,7 @@ use quorate::disk::{Header, Unit, config_area, header};
 use crate::values::node_id;
 
 const CRC_OFFSET: usize = RECORD_BYTES - 4;
-const UNITS: [u32; 3] = [1024, 2048, 4096];
+const UNITS: [u32; 2] = [2048, 4096];
 
 /// The checksum of the disk format, computed independently of the product.
 pub fn crc(bytes: &[u8]) -> [u8; 4] {

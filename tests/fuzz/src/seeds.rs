@@ -80,7 +80,7 @@ fn ramp(length: u8) -> Vec<u8> {
 
 /// Removes the zeros at the end, which the target adds again.
 fn short(mut bytes: Vec<u8>) -> Vec<u8> {
-    bytes.truncate(1020);
+    bytes.truncate(2044);
     let end = bytes.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
     bytes.truncate(end);
     bytes

@@ -5,7 +5,7 @@ use quorate::base::service::{
     Failure, Fault, Obstacle, OnStuck, Operation, Order, Outcome, Plan, ServiceReport, State,
 };
 use quorate::base::{Directives, NodeId, ServiceId, ServiceSet, ViewId};
-use quorate::config::service::{Kind, Services};
+use quorate::config::service::{Kind, Resources, Services};
 use quorate::config::{Resource, Service};
 use quorate::wire::ServicesReport;
 
@@ -34,7 +34,7 @@ pub fn configured() -> Services {
             outside: index == 1,
             restarts: index,
             restart_window_ms: 10_000,
-            resources: [unit, Kind::Port(8000 + index)].into_iter().map(resource).collect(),
+            resources: Resources::of(&[unit, Kind::Port(8000 + index)].map(resource)).expect("two fit"),
         }));
     }
     services

@@ -218,7 +218,7 @@ fn a_quorum_disk_in_use_is_refused_with_the_names_of_its_nodes() {
         forced.unwrap();
     });
     // Without its header the disk still counts as occupied. As no node writes to it any more, --force may adopt it.
-    disk.put(0, &[0; 1024]);
+    disk.put(0, &[0; 2048]);
     disk.driver(512, nodes(&[2])).write_slot(&slot(2, 100_000)).unwrap();
     wanted.force = false;
     let error = format(&wanted, |_| true).unwrap_err();
@@ -252,10 +252,10 @@ fn unknown_data_is_reported_also_without_a_question() {
 
 #[test]
 fn unsuitable_disks_are_refused() {
-    let small = Disk::new("small", 129 * 1024 - 512);
+    let small = Disk::new("small", 258 * 1024 - 512);
     let error = format(&small.wanted(512), |_| true).unwrap_err();
     assert!(matches!(error, FormatError::Unfit(_, BlockError::TooSmall { need: 132_096, .. })), "{error}");
-    let fits = Disk::new("fits", 129 * 1024);
+    let fits = Disk::new("fits", 258 * 1024);
     assert!(format(&fits.wanted(4096), |_| true).is_err());
     assert!(format(&fits.wanted(512), |_| true).is_ok());
     let odd = format(&Disk::new("odd", DISK_BYTES).wanted(520), |_| true).unwrap_err();
@@ -373,6 +373,6 @@ fn damaged_and_foreign_headers_are_distinguished() {
     disk.driver(512, nodes(&[2])).write_slot(&slot(2, 4)).unwrap();
     disk.put(100, b"rot");
     assert!(what(Extent::Head).contains("wrong checksum"));
-    disk.put(0, &[0; 1024]);
+    disk.put(0, &[0; 2048]);
     assert!(what(Extent::Whole).contains("header was wiped"));
 }

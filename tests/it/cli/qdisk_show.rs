@@ -45,7 +45,7 @@ impl Disk {
     }
 
     fn write(&self, slot: &quorate::disk::Slot) {
-        let mut record = [0; 1024];
+        let mut record = [0; 2048];
         let copy = slot_bytes::encode(slot, &mut record);
         self.put(Unit::SMALLEST.slot_offset(slot.node, copy), &record);
     }

@@ -16,7 +16,7 @@ use quorate::cluster::services::spec::ServiceSpec;
 use quorate::cluster::services::{Overview, Reports};
 use quorate::cluster::status::{NodeStatus, Stage, Status};
 use quorate::cluster::trace::{ServiceEvent, Trace};
-use quorate::config::service::{Kind, Service, Services};
+use quorate::config::service::{Kind, Resources, Service, Services};
 use quorate::config::{Cluster, Node, hook, schema};
 use quorate::ui::level::kind_of;
 use quorate::ui::messages::WithNames;
@@ -369,7 +369,7 @@ fn a_console_completes_names_and_asks_only_before_interruptions() {
 
 /// All names are as long as they can be, and every node has a failure of its own for every service.
 #[test]
-fn the_answers_about_16_services_on_64_nodes_fit_their_buffer() {
+fn the_answers_about_32_services_on_64_nodes_fit_their_buffer() {
     let mut world = World::new();
     let (row, configured) = (world.status.nodes[0].clone(), world.cluster.nodes[0].clone());
     let name = |number: u8| format!("{number:x>32}").as_str().try_into().unwrap();
@@ -378,8 +378,10 @@ fn the_answers_about_16_services_on_64_nodes_fit_their_buffer() {
     world.view().members = NodeSet(u64::MAX);
     let mut web = std::mem::take(&mut world.cluster.services).iter().next().unwrap();
     web.nodes.clear();
-    web.resources[0].kind = Kind::Program("/".repeat(240).as_str().try_into().unwrap());
-    (0..16).for_each(|number| assert!(world.cluster.services.push(&Service { name: name(number), ..web.clone() })));
+    let mut resources: Vec<_> = web.resources.iter().collect();
+    resources[0].kind = Kind::Program("/".repeat(240).as_str().try_into().unwrap());
+    web.resources = Resources::of(&resources).unwrap();
+    (0..32).for_each(|number| assert!(world.cluster.services.push(&Service { name: name(number), ..web.clone() })));
     for (code, report) in (0..).zip(world.reports.iter_mut().flatten()) {
         let obstacle = Some(Obstacle::Failed(Failure { fault: Fault::Exit(code), ..DAMAGED }));
         report.services.fill(ServiceReport {

@@ -380,9 +380,9 @@ fn surplus_services_are_reported_in_one_line() {
     assert!(all.len() > 800 << 10);
     let (cluster, reported) = become_cluster(&["a", "b", "c"], &all);
     assert_eq!((cluster.nodes.len(), cluster.data.len(), cluster.mounts.len()), (3, 1, 1));
-    assert_eq!(cluster.services.iter().count(), 16);
+    assert_eq!(cluster.services.iter().count(), 32);
     assert!(
-        reported.contains("service name=\"s16\" (line 99, and 1984 more), because a cluster has at most 16"),
+        reported.contains("service name=\"s32\" (line 179, and 1968 more), because a cluster has at most 32"),
         "{reported}"
     );
     // This needs more memory than the agent has.
@@ -390,14 +390,14 @@ fn surplus_services_are_reported_in_one_line() {
     let shared = "<fs name='f' device='/dev/a/b' mountpoint='/m' fstype='ext4' fsid='1' self_fence='1'/>".repeat(999);
     let conf = format!("<cluster>{}</cluster>", all.replace("<resources>", &format!("<resources>{shared}")));
     let (code, _, err) = quorate(&["import", &write(&dir, "conf", &conf, 0o600)]);
-    assert!(code == Some(0) && unwrapped(&err).contains("at most 16 services"), "{err}");
+    assert!(code == Some(0) && unwrapped(&err).contains("at most 32 services"), "{err}");
 }
 
 /// A service that lacks a resource, or that rgmanager did not start, must not start here.
 #[test]
 fn only_complete_services_are_imported_to_run() {
-    let scripts: String = (0..9).map(|n| format!("<script file='/bin/s{n}'/>")).collect();
-    let more = format!("<service name='nine'>{scripts}</service><service name='lost'><fs ref='none'/></service></rm>");
+    let scripts: String = (0..33).map(|n| format!("<script file='/bin/s{n}'/>")).collect();
+    let more = format!("<service name='many'>{scripts}</service><service name='lost'><fs ref='none'/></service></rm>");
     let given = Given { keys: Some(LAB_KEYS), ..Given::default() };
     let imported = import(sample("services").replace("</rm>", &more), &given).unwrap();
     let cluster = text::cluster(&imported.toml).unwrap();

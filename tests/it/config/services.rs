@@ -1,7 +1,7 @@
 //! Services in the configuration: their encoding, their limits, warnings, and the preview of a change. The refusals are
 //! in `tables/config.txt`.
 
-use quorate::base::limits::{BLOB_BYTES_MAX, NODES_MAX, RESOURCES_MAX, SERVICES_MAX};
+use quorate::base::limits::{ALL_RESOURCES_MAX, BLOB_BYTES_MAX, NODES_MAX, SERVICES_MAX};
 use quorate::cli::config::{differences, preview, warnings};
 use quorate::config::schema::text;
 use quorate::config::{Cluster, blob, show};
@@ -83,7 +83,7 @@ fn most_services(nodes: usize, padding: usize, stop_ms: u32) -> String {
     for s in 0..SERVICES_MAX {
         let others: Vec<_> = (0..s).map(|other| format!("s{other}")).collect();
         text += &format!("[[service]]\nname = 's{s}'\nnodes = {nodes:?}\napart_from = {others:?}\n");
-        for r in 0..RESOURCES_MAX {
+        for r in 0..ALL_RESOURCES_MAX / SERVICES_MAX {
             text += &format!(
                 "[[service.resource]]\nkind = 'mount'\ndevice = '/proc/d{s}.{r}'\ndirectory = '/proc/m{s}.{r}'\n\
                  type = 'ext4'\noptions = 'noatime'\nremove = ['a', '{padding}']\nstop_ms = {stop_ms}\n"
@@ -97,7 +97,7 @@ fn most_services(nodes: usize, padding: usize, stop_ms: u32) -> String {
 #[test]
 fn the_most_services_pass_every_command() {
     let dir = TestDir::new("most-services");
-    let toml = write(&dir, "most", &file(NODES_MAX, &most_services(16, 34, 5000)), 0o600);
+    let toml = write(&dir, "most", &file(NODES_MAX, &most_services(16, 42, 5000)), 0o600);
     let (code, out, err) = quorate(&["check", &toml]);
     assert!(code == Some(0) && out.contains("Service s15: mount, mount, "), "{out}{err}");
     let blob = format!("{toml}.blob");
@@ -110,9 +110,9 @@ fn the_most_services_pass_every_command() {
     let probes = format!("[[qdisk.heuristic]]\nkind = 'program'\ntarget = '/{}'\n", "h".repeat(239)).repeat(16);
     let long = "k".repeat(56);
     for (text, why) in [
-        (file(3, &most_services(3, 60, 5000)), "the services take more than 12288 bytes"),
-        (file(NODES_MAX, &most_services(16, 34, 5000)) + &probes, "has more than 16384 bytes"),
-        (format!("{long} = [{}]", "'abcde',".repeat(8100)), "more than 3072 values"),
+        (file(3, &most_services(3, 60, 5000)), "the services take more than 28672 bytes"),
+        (file(NODES_MAX, &most_services(16, 42, 5000)) + &probes, "has more than 32768 bytes"),
+        (format!("{long} = [{}]", "'abcde',".repeat(8100)), "more than 6144 values"),
         (format!("{}a = 1", "abcdefg.".repeat(8100)), "such a long name"),
         ((0..2700).map(|n| format!("[[t{n:018}]]\n")).collect(), "unknown name"),
     ] {
@@ -121,6 +121,23 @@ fn the_most_services_pass_every_command() {
         let (code, _, err) = quorate(&["check", &write(&dir, "large", &text, 0o600)]);
         assert!(code == Some(5) && unwrapped(&err).contains(why), "{why}: {err}");
     }
+}
+
+#[test]
+fn a_service_has_room_for_32_resources_and_an_agent_for_1_kib_of_parameters() {
+    let read = |services: usize, resources: usize, bytes: usize| {
+        let service = |s: usize| {
+            let agent = format!("{{ kind = 'agent', agent = 'a:b{s}', parameters = ['c={}'] }}", "d".repeat(bytes - 2));
+            let ports: String =
+                (1..resources).map(|r| format!(", {{ kind = 'port', port = {} }}", s * 99 + r)).collect();
+            format!("[[service]]\nname = 's{s}'\nresource = [{agent}{ports}]\n")
+        };
+        text::cluster(&file(3, &(0..services).map(service).collect::<String>())).err().map(|error| error.what)
+    };
+    assert_eq!(read(8, 32, 1024), None);
+    assert!(read(9, 32, 1024).unwrap().contains("at most 256"));
+    assert!(read(1, 33, 1024).unwrap().contains("at most 32"));
+    assert!(read(1, 32, 1025).unwrap().contains("at most 1024"));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use quorate::config::Cluster;
-use quorate::config::service::{Kind, Resource, Service, Services};
+use quorate::config::service::{Kind, Resource, Resources, Service, Services};
 
 use super::rig::{Background, LONG_MS, count_processes, exists, isolated, read, script, sh, text};
 use crate::support::lab::{Lab, tolerate_stalls};
@@ -39,7 +39,7 @@ pub fn service(resources: &[Resource]) -> Service {
         outside: false,
         restarts: 9,
         restart_window_ms: LONG_MS,
-        resources: resources.iter().cloned().collect(),
+        resources: Resources::of(resources).unwrap(),
     }
 }
 

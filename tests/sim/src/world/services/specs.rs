@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use quorate::base::limits::{RESOURCES_MAX, SERVICES_MAX};
+use quorate::base::limits::SERVICES_MAX;
 use quorate::base::{ServiceId, ServiceSet};
 use quorate::cluster::Settings;
 use quorate::cluster::services::spec::{ResourceSpec, ServiceSpec};
@@ -16,7 +16,7 @@ use crate::world::{World, node_id};
 pub type Resource = u32;
 
 /// The resources of a service are consecutive and within one block. No two services of a configuration share a block.
-const BLOCK: u32 = RESOURCES_MAX as u32;
+const BLOCK: u32 = 8;
 
 pub(super) fn is_endpoint(resource: Resource) -> bool {
     resource % 4 == 3
