@@ -33,13 +33,17 @@ pub enum Verb {
     Conflict,
     /// By the coordinator only: the named node has had a disk fault, and resets itself so that it is fenced (rule V7).
     ResetAfterFault,
+    /// By the coordinator only: the named node could not stop the service for a move, and runs it again (rule S3).
+    Pin,
+    /// Believe that the script of an outdated definition has stopped (rule S8). No view records this.
+    Forget,
 }
 
 impl Verb {
     /// All verbs, in the order of their numbers.
-    pub const ALL: [Verb; 12] = {
+    pub const ALL: [Verb; 14] = {
         use Verb::*;
-        [Start, Stop, Restart, Move, Freeze, Thaw, Drain, Undrain, Ack, Reset, Conflict, ResetAfterFault]
+        [Start, Stop, Restart, Move, Freeze, Thaw, Drain, Undrain, Ack, Reset, Conflict, ResetAfterFault, Pin, Forget]
     };
 }
 
@@ -82,6 +86,8 @@ bitflags::bitflags! {
         /// A node was evicted for a disk fault under the service. No further node is, until it has run well for a
         /// while.
         const FAULT_RESET_USED = 16;
+        /// Its owner could not stop it for a move. It stays on `moved_to` for as long as it can run there.
+        const PINNED = 32;
     }
 }
 
@@ -104,7 +110,9 @@ impl Directive {
     fn amend(&mut self, request: ServiceRequest) {
         let cleared = Flags::STOPPED | Flags::CONFLICT | Flags::RESET_USED | Flags::FAULT_RESET_USED;
         match request.verb {
-            Verb::Start | Verb::Move => (self.flags, self.moved_to) = (self.flags - cleared, request.node),
+            Verb::Start | Verb::Move => {
+                (self.flags, self.moved_to) = (self.flags - cleared - Flags::PINNED, request.node)
+            }
             Verb::Restart => self.flags -= cleared,
             Verb::Stop => (self.flags, self.moved_to) = (self.flags | Flags::STOPPED, None),
             Verb::Freeze => self.flags |= Flags::FROZEN,
@@ -112,7 +120,8 @@ impl Directive {
             Verb::Reset => self.flags |= Flags::RESET_USED,
             Verb::ResetAfterFault => self.flags |= Flags::FAULT_RESET_USED,
             Verb::Conflict => self.flags |= Flags::STOPPED | Flags::CONFLICT,
-            Verb::Drain | Verb::Undrain | Verb::Ack => {}
+            Verb::Pin => (self.flags, self.moved_to) = (self.flags | Flags::PINNED, request.node),
+            Verb::Drain | Verb::Undrain | Verb::Ack | Verb::Forget => {}
         }
     }
 }

@@ -24,5 +24,5 @@ pub use key::Key;
 pub use lockspace::{Change, JoinGeneration, JoinGenerations, LockspaceCommand, LockspaceError, LockspaceName, Roster};
 pub use nodeset::NodeSet;
 pub use plock::{PLOCK_ITEMS, Plock, PlockAnswer, PlockItem, PlockRequest, PlockResult};
-pub use service::{ServiceId, ServiceSet};
+pub use service::{DiskSet, ResourceSet, ServiceId, ServiceSet};
 pub use view::{Incarnations, Phase, Proposal, Term, View, ViewId};

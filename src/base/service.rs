@@ -4,8 +4,11 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::limits::SERVICES_MAX;
+use super::limits::{DATA_DISKS_MAX, RESOURCES_MAX, SERVICES_MAX};
 use super::{CRC32C, NodeId};
+
+/// A process that is late by more than this has stood still (rule S4). Less is usual on a busy machine.
+pub const STANDSTILL_MS: u64 = 500;
 
 /// Identifies a service in every configuration: 16 bits of the CRC-32C of its name. A view has no room for names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
@@ -98,6 +101,14 @@ index_set! {
     /// Services by their index in the configuration.
     ServiceSet, SERVICES_MAX
 }
+index_set! {
+    /// Resources by their index in a service.
+    ResourceSet, RESOURCES_MAX
+}
+index_set! {
+    /// Data disks by their index in the configuration.
+    DiskSet, DATA_DISKS_MAX
+}
 
 /// An operation on a resource. Each may be repeated: starting what runs and stopping what is stopped succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -126,6 +137,8 @@ pub enum Outcome {
     Done,
     /// Only for a probe: the resource is active.
     Found,
+    /// Only for a probe: the resource is active, and a second copy of it would harm the data (rule S2).
+    FoundExclusive,
     /// Failure. For a probe: the resource could not be started.
     Failed(Fault),
     /// Only for a stop: the resource is not active, but writes of it have failed, and may still reach the disk.
@@ -167,6 +180,21 @@ pub enum Fault {
     NoLink,
     /// The disk or the file system has reported an I/O error.
     Io,
+    /// A file system that the service requires is not mounted.
+    NotMounted,
+    /// A unit that the service requires is not active.
+    Inactive,
+    /// The daemon was stopped while packages are being installed.
+    Upgrading,
+    /// A package has replaced the daemon, and the new one is not running yet.
+    Upgraded,
+}
+
+impl Fault {
+    /// True if a package manager has caused it, and nothing is wrong.
+    pub const fn is_of_upgrade(self) -> bool {
+        matches!(self, Fault::Upgrading | Fault::Upgraded)
+    }
 }
 
 /// A failed operation.
@@ -226,8 +254,8 @@ pub enum Obstacle {
     OldConfig,
     /// An operator stopped the service on this node while it had no quorum.
     StoppedHere,
-    /// A data disk does not answer.
-    NoDisk,
+    /// This data disk, which the service may use, does not answer.
+    NoDisk(u8),
     /// A probe has failed, the link is down, or the node pauses after the service has failed there.
     Failed(Failure),
 }
@@ -242,6 +270,31 @@ pub enum OnStuck {
     Ask,
     /// Yes: an operator has said so with `--force`.
     Reset,
+}
+
+/// What the probes of a node have found of a service that it was not ordered to run (rule S2).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Finding {
+    /// The first exclusive resource that was found, or else the first one.
+    pub resource: u8,
+    /// A second copy would harm the data. Any other finding is a *stray*.
+    pub exclusive: bool,
+    /// Two rounds of probes in a row have found it.
+    pub confirmed: bool,
+    /// No resource was found without all those before it, so the node could start the rest.
+    pub in_order: bool,
+}
+
+/// How well a service has run under its present definition (rule S3).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+pub enum Record {
+    /// No member is known to have run it.
+    #[default]
+    Untried,
+    /// All its resources have passed a check on some member.
+    HasRun,
+    /// It has been running on this node for a day.
+    RunsForADay,
 }
 
 /// A node's report on one service.
@@ -264,6 +317,31 @@ pub struct ServiceReport {
     pub tainted: bool,
     /// The service ran here until a new configuration changed its resources.
     pub was_here: bool,
+    /// The service ran well until it was stopped for a move, a fail-back or an upgrade (rule S3).
+    pub was_well: bool,
+    /// The start or the stop of this resource is past its time limit, and still makes progress (rule S4).
+    pub overdue: Option<u8>,
+    /// Set while the node holds resources that it has only found.
+    pub finding: Option<Finding>,
+    /// How well the service has run.
+    pub record: Record,
+}
+
+impl ServiceReport {
+    /// Does the node hold only a stray copy?
+    pub fn is_stray(&self) -> bool {
+        self.finding.is_some_and(|finding| !finding.exclusive)
+    }
+
+    /// False while a second probe is still to confirm a finding. Most obstacles keep a node from probing.
+    pub fn is_certain(&self) -> bool {
+        self.finding.is_none_or(|it| it.confirmed) || !matches!(self.obstacle, None | Some(Obstacle::Failed(_)))
+    }
+
+    /// The data disk that the service lacks there.
+    pub const fn lost_disk(&self) -> Option<u8> {
+        if let Some(Obstacle::NoDisk(disk)) = self.obstacle { Some(disk) } else { None }
+    }
 }
 
 /// The coordinator's order for one service, to all members.

@@ -197,7 +197,7 @@ pub enum Action {
     Resource {
         /// Number of the operation.
         op: Op,
-        /// The service, as the configuration `Node::supervised_version` defines it.
+        /// The service, as `Node::supervised` defines it.
         service: ServiceId,
         /// Index of the resource in the service.
         resource: u8,

@@ -226,6 +226,10 @@ pub enum ServiceEvent {
     Failed(ServiceId, NodeId, Failure),
     /// A disk has failed under a service on this or another member, so it leaves that node only by a fence.
     Tainted(ServiceId, NodeId),
+    /// Two probes have found this resource on a member that was not ordered to run the service.
+    Found(ServiceId, NodeId, u8),
+    /// The start or the stop of this resource on this node is past its time limit, and still makes progress.
+    Overdue(ServiceId, u8),
     /// This node gives a service up, and does not try it again for this many milliseconds.
     GaveUp(ServiceId, u32),
     /// A view has carried out a request.

@@ -67,7 +67,7 @@ pub const fn min_score(full: u16) -> u16 {
 /// Start timeout of a resource. That of a mount includes fsck.
 pub const fn start_ms(kind: &Kind) -> u32 {
     match kind {
-        Kind::Address { .. } | Kind::Port(_) => 10_000,
+        Kind::Address { .. } | Kind::Port(_) | Kind::Requires(_) => 10_000,
         Kind::Lvm(_) => 30_000,
         Kind::Unit(_) | Kind::Agent { .. } | Kind::Program(_) => 90_000,
         Kind::Mount { .. } => 120_000,
@@ -77,18 +77,33 @@ pub const fn start_ms(kind: &Kind) -> u32 {
 /// Stop timeout of a resource.
 pub const fn stop_ms(kind: &Kind) -> u32 {
     match kind {
-        Kind::Address { .. } | Kind::Port(_) | Kind::Mount { .. } => 10_000,
+        Kind::Address { .. } | Kind::Port(_) | Kind::Requires(_) => 10_000,
         Kind::Lvm(_) => 15_000,
-        Kind::Unit(_) | Kind::Agent { .. } | Kind::Program(_) => 60_000,
+        Kind::Unit(_) | Kind::Agent { .. } | Kind::Program(_) | Kind::Mount { .. } => 60_000,
     }
 }
 
 /// Time between two checks of a resource: the more a check costs, the longer.
 pub const fn check_ms(kind: &Kind) -> u32 {
     match kind {
-        Kind::Address { .. } | Kind::Port(_) | Kind::Unit(_) | Kind::Program(_) => 2000,
+        Kind::Address { .. } | Kind::Port(_) | Kind::Unit(_) | Kind::Program(_) | Kind::Requires(_) => 2000,
         Kind::Mount { .. } | Kind::Agent { .. } => 10_000,
         Kind::Lvm(_) => 30_000,
+    }
+}
+
+/// Timeout of a check and of a probe. The agent of SQL Server refuses to work with 20 s.
+pub const fn check_timeout_ms(kind: &Kind) -> u32 {
+    if matches!(kind, Kind::Agent { .. }) { 30_000 } else { 20_000 }
+}
+
+/// Would a second copy of this resource harm the data? These agents and units write to disks by themselves.
+pub fn exclusive(kind: &Kind) -> bool {
+    const AGENTS: &str = "Filesystem LVM LVM-activate ZFS Raid1 mdraid vdo-vol VirtualDomain Xen iSCSILogicalUnit";
+    match kind {
+        Kind::Agent { agent, .. } => AGENTS.split(' ').any(|name| agent.rsplit(':').next() == Some(name)),
+        Kind::Unit(unit) => unit.ends_with(".mount"),
+        _ => matches!(kind, Kind::Mount { .. }),
     }
 }
 

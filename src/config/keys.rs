@@ -9,7 +9,7 @@ use heapless::{String, Vec};
 use super::hook::Kinds;
 use super::refusal::{CheckError, refuse};
 use super::{Address, Demand};
-use crate::base::{ClusterId, NodeId, ServiceSet};
+use crate::base::{ClusterId, DiskSet, NodeId, ServiceSet};
 
 /// One key, or one table, as an admin writes it.
 #[derive(Debug)]
@@ -160,6 +160,7 @@ setting! {
     [u8; 6]: Text;
     Kinds: List;
     ServiceSet: List;
+    DiskSet: List;
 }
 
 impl Setting for Demand {

@@ -11,9 +11,9 @@ use super::heuristic::Probe;
 use super::hook::Kinds;
 use super::keys::{Key, Setting};
 use super::program::CommandLine;
-use super::service::{Kind, Packed};
+use super::service::{Kind, Packed, Required};
 use super::{Address, Cluster, Demand, Login, Timing, Watchdog, Workload};
-use crate::base::{ClusterId, NodeId, ServiceSet, mac};
+use crate::base::{ClusterId, DiskSet, NodeId, ServiceSet, mac};
 
 /// Shown in place of a key or a password.
 pub const KEY_SET: &str = "(set)";
@@ -274,6 +274,13 @@ impl Show for ServiceSet {
     }
 }
 
+impl Show for DiskSet {
+    fn show(&self, key: &'static Key, out: &mut Lines<'_>) -> fmt::Result {
+        let Some(cluster) = out.cluster else { return Ok(()) };
+        out.line(key, &List(|| self.iter().filter_map(|index| Some(Text(&cluster.data.get(index)?.device)))))
+    }
+}
+
 impl Show for Kind {
     fn show(&self, key: &'static Key, out: &mut Lines<'_>) -> fmt::Result {
         out.text(key.part("kind"), self.as_str())?;
@@ -290,9 +297,14 @@ impl Show for Kind {
                 out.line(key.part("address"), &format_args!("\"{address}/{prefix}\""))?;
                 interface.show(key.part("interface"), out)
             }
-            Kind::Unit(unit) => out.text(key.part("unit"), unit),
-            Kind::Agent { agent, parameters } => {
+            Kind::Requires(Required::Mount { directory, file_system }) => {
+                out.text(key.part("directory"), directory)?;
+                out.text(key.part("type"), file_system)
+            }
+            Kind::Unit(unit) | Kind::Requires(Required::Unit(unit)) => out.text(key.part("unit"), unit),
+            Kind::Agent { agent, name, parameters } => {
                 out.text(key.part("agent"), agent)?;
+                out.text(key.part("name"), name)?;
                 out.list(key.part("parameters"), parameters)
             }
             Kind::Program(argv) => out.command(key, "program", argv),

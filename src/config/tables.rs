@@ -14,7 +14,7 @@ use crate::base::limits::{
     DATA_DISKS_MAX, HEURISTICS_MAX, HOOKS_MAX, LABEL_BYTES_MAX, MOUNTS_MAX, NAME_BYTES_MAX, NETWORKS_MAX, NODES_MAX,
     PATH_BYTES_MAX,
 };
-use crate::base::{ClusterId, NodeId, ServiceSet, mac};
+use crate::base::{ClusterId, DiskSet, NodeId, ServiceSet, mac};
 
 table! {
     /// A checked cluster configuration: read from TOML, carried as a postcard blob, and checked again by the agent.
@@ -153,6 +153,11 @@ table! {
         /// Names of services that never run on the same node as this one. It is enough that one of the two names the
         /// other.
         apart_from: ServiceSet = ServiceSet::EMPTY => "none";
+        /// Names of services whose nodes this one avoids if it has a choice. Nothing that runs is moved for it.
+        prefer_apart_from: ServiceSet = ServiceSet::EMPTY => "none";
+        /// The `device` of each `[[data]]` disk that the service uses. It is not checked or restarted while one of
+        /// them does not answer. A disk that is missing here is not protected from its late writes.
+        disks: Option<DiskSet> = None => "all";
         /// The service has effects outside the cluster that fencing cannot stop and that must not happen twice. After
         /// an eviction it waits until the old owner has rebooted, or for `quorate take-over`.
         outside: bool = false;
@@ -177,10 +182,15 @@ table! {
         /// Time between two checks.
         check_ms: u32 = defaults::check_ms(&kind) => "by kind", 50..=3600000;
         /// A check that takes longer has failed. Keep it above `timing.io_timeout_ms` if the check touches a disk.
-        check_timeout_ms: u32 = 20000, 100..=3600000;
+        check_timeout_ms: u32 = defaults::check_timeout_ms(&kind) => "by kind", 100..=3600000;
         /// `agent`, `program`: the exit code of `stop` says whether it has stopped. Its status is asked only on the
         /// owner, so no start by hand is noticed on another node.
         trust_stop: bool = false;
+        /// `agent`, `program`, `unit`: a second copy would harm the data. If one is found, the service is stopped on
+        /// all nodes. Otherwise only the copy is.
+        exclusive: Option<bool> = None => "true for storage and VMs";
+        /// `address`: with `false`, the service also starts and stays where the address has no link.
+        monitor_link: Option<bool> = None => "true";
     }
 }
 
@@ -275,20 +285,21 @@ impl Setting for Kind {
     const TAKES: Takes = Takes::Parts(&[
         Key::new(
             "kind",
-            Takes::OneOf(&["lvm", "mount", "address", "unit", "agent", "program", "port"]),
+            Takes::OneOf(&["lvm", "mount", "address", "unit", "agent", "program", "port", "requires"]),
             NEEDED,
             "Kind of resource; see below.",
         ),
         Key::new("group", Takes::Text, NEEDED, "`lvm`: name of the volume group."),
         Key::new("device", Takes::Text, NEEDED, "`mount`: path, `wwid:ID[-partM]` or `lun:N[-partM]`."),
-        Key::new("directory", Takes::Text, NEEDED, "`mount`: mount point, an absolute path."),
-        Key::new("type", Takes::Text, "detected", "`mount`: type of the file system."),
+        Key::new("directory", Takes::Text, NEEDED, "`mount`, `requires`: mount point, an absolute path."),
+        Key::new("type", Takes::Text, "detected", "`mount`, `requires`: type of the file system."),
         Key::new("options", Takes::Text, "none", "`mount`: options as for mount(8), separated by commas."),
         Key::new("remove", Takes::List, "none", "`mount`: files to delete after mounting, relative to `directory`."),
         Key::new("address", Takes::Text, NEEDED, "`address`: IPv4 or IPv6 address, as `ip/prefix`."),
         Key::new("interface", Takes::Text, "the one in that subnet", "`address`: network interface."),
-        Key::new("unit", Takes::Text, NEEDED, "`unit`: full name of a systemd unit."),
+        Key::new("unit", Takes::Text, NEEDED, "`unit`, `requires`: full name of a systemd unit."),
         Key::new("agent", Takes::Text, NEEDED, "`agent`: an OCF resource agent, as `provider:type`."),
+        Key::new("name", Takes::Text, "as in `web-3`", "`agent`: its name in `OCF_RESOURCE_INSTANCE`."),
         Key::new(
             "parameters",
             Takes::List,

@@ -9,7 +9,7 @@ use super::endpoint::Endpoint;
 use crate::base::service::{Fault, Outcome};
 use crate::config::service::in_network;
 use crate::drv::net::neighbours::Claim;
-use crate::drv::net::rtnetlink::{self, Assigned, Interface};
+use crate::drv::net::rtnetlink::{self, Assigned, Interface, Route};
 
 /// Pauses between the announcements of a series. Frames get lost, and a neighbour may ignore one that closely follows
 /// the old owner's. The first pause is also the shortest time between any two.
@@ -25,6 +25,9 @@ pub struct Address<'a> {
     prefix: u8,
     interface: Option<&'a str>,
     held: Option<Held>,
+    /// The routes that had the address as their source when it was last seen, as after the agent IPsrcaddr. They vanish
+    /// with it, and may be the node's only way to its peers.
+    sourced: Vec<Route>,
 }
 
 /// An address on an interface.
@@ -42,7 +45,7 @@ struct Held {
 
 impl<'a> Address<'a> {
     pub fn new(ip: IpAddr, prefix: u8, interface: Option<&'a str>) -> Address<'a> {
-        Address { ip, prefix, interface, held: None }
+        Address { ip, prefix, interface, held: None, sourced: Vec::new() }
     }
 
     fn cannot(&self, verb: &str, error: io::Error, cx: &Context<'_>) -> Fault {
@@ -62,6 +65,11 @@ impl<'a> Address<'a> {
         own.ip == self.ip && (own.leased || (own.secondary && !self.is_for_direct_return(own)))
     }
 
+    /// True for an address of the node in the same network.
+    fn is_beside(&self, own: &Assigned) -> bool {
+        own.ip != self.ip && !own.leased && in_network(self.ip, own.ip, own.prefix)
+    }
+
     fn is_active(&self, cx: &Context<'_>) -> Result<bool, Fault> {
         // Among emulated nodes, a leased address is that of an owner on the same machine.
         Ok(self.assigned(cx)?.iter().any(|own| self.is_movable(own) && !(own.leased && cx.task.emulated)))
@@ -79,8 +87,8 @@ impl<'a> Address<'a> {
             let why = format_args!("{} is this node's own address; give the service another", self.ip);
             return Err(cx.fault(Fault::Misconfigured, why));
         }
-        let is_near = |own: &&Assigned| own.ip != self.ip && !own.leased && in_network(self.ip, own.ip, own.prefix);
-        let prefix_of = |index| assigned.iter().filter(is_near).find(|own| own.index == index).map(|own| own.prefix);
+        let prefix_of =
+            |index| assigned.iter().find(|own| own.index == index && self.is_beside(own)).map(|own| own.prefix);
         let links = self.links(cx)?.into_iter().filter(|link| link.carrier);
         let places = links.map(|link| (prefix_of(link.interface.index), link.interface));
         let fitting =
@@ -123,6 +131,24 @@ impl<'a> Address<'a> {
         }
     }
 
+    /// Updates `sourced`. False if the address is gone, as when its lifetime has ended during a pause.
+    fn note_routes(&mut self, cx: &Context<'_>) -> Result<bool, Fault> {
+        let routes = rtnetlink::routes_where(usize::MAX, &|route| route.source == Some(self.ip));
+        let is_there = self.assigned(cx)?.iter().any(|own| self.is_movable(own));
+        if let (Ok(routes), true) = (routes, is_there) {
+            self.sourced = routes;
+        }
+        Ok(is_there)
+    }
+
+    /// Puts `sourced` back with this source. A gateway needs the route to its network first.
+    fn restore_routes(&self, source: IpAddr, cx: &Context<'_>) {
+        let with_gateway = |has| self.sourced.iter().filter(move |route| route.gateway.is_some() == has);
+        for error in with_gateway(false).chain(with_gateway(true)).filter_map(|route| route.replace(source).err()) {
+            self.cannot("restore a route of", error, cx);
+        }
+    }
+
     fn remove(&self, which: &dyn Fn(&Assigned) -> bool, cx: &Context<'_>) -> Result<(), Fault> {
         for own in self.assigned(cx)?.iter().filter(|own| self.is_movable(own) && which(own)) {
             if let Some(link) = self.links(cx)?.iter().find(|link| link.interface.index == own.index) {
@@ -144,12 +170,16 @@ impl Endpoint for Address<'_> {
 
     fn hold(&mut self, left_ms: u64, cx: &Context<'_>) -> Result<(), Fault> {
         let held = self.held.take().map_or_else(|| self.prepare(cx), Ok)?;
+        let was_there = self.note_routes(cx)?;
         self.give_way(held.claim.interface.index, cx)?;
         let valid_s = (left_ms + EARLY_MS).div_ceil(1_000) as u32;
         match rtnetlink::lease_address(held.claim.interface.index, self.ip, self.prefix, valid_s, held.routes) {
             Ok(()) => self.held = Some(held),
             Err(error) if error.raw_os_error() == Some(libc::ENODEV) => return Err(Fault::NoLink),
             Err(error) => return Err(self.cannot("add", error, cx)),
+        }
+        if !was_there {
+            self.restore_routes(self.ip, cx);
         }
         Ok(())
     }
@@ -167,7 +197,11 @@ impl Endpoint for Address<'_> {
     fn withdraw(&mut self, cx: &Context<'_>) -> Result<(), Fault> {
         // Closing a packet socket is slow, so that comes last.
         let _held = self.held.take();
+        self.note_routes(cx)?;
         self.remove(&|_| true, cx)?;
+        if let Some(own) = self.assigned(cx)?.iter().find(|own| self.is_beside(own)) {
+            self.restore_routes(own.ip, cx);
+        }
         // The kernel has the same answer for an address that is gone, and for one that the request does not match.
         match self.is_active(cx)? {
             true => Err(cx.fault(Fault::Busy, format_args!("cannot remove {}; delete it by hand", self.ip))),

@@ -119,7 +119,7 @@ impl Cgroup {
     }
 
     /// The processes in it and below it. The list may be incomplete, so it proves nothing.
-    fn processes(&self) -> Vec<Pid> {
+    pub fn processes(&self) -> Vec<Pid> {
         let list = fs::read_to_string(self.0.join("cgroup.procs")).unwrap_or_default();
         let own = list.lines().filter_map(|line| Pid::from_raw(line.parse().ok()?));
         own.chain(self.children().iter().flat_map(Cgroup::processes)).collect()

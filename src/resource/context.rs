@@ -13,9 +13,9 @@ use rustix::io::{Errno, ioctl_fionread, read};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use rustix::stdio::{stdin, stdout};
 
-use super::task::{self, Memory, Report, TEXT_BYTES_MAX, Task};
+use super::task::{self, DiskWork, Memory, Report, TEXT_BYTES_MAX, Task};
 use crate::base::limits::{OUTPUT_LINES_MAX, RESOURCE_LINE_BYTES_MAX};
-use crate::base::service::{Fault, Operation, Outcome};
+use crate::base::service::{Fault, Operation, Outcome, STANDSTILL_MS};
 use crate::drv::os::{clock, program};
 
 /// Bytes kept from the end of a program's output.
@@ -42,7 +42,8 @@ pub trait Resource {
 /// The surroundings of an operation.
 pub struct Context<'a> {
     pub task: &'a Task,
-    begun_ms: u64,
+    /// The start of the operation, plus the time that does not count.
+    begun_ms: Cell<u64>,
     memory: Cell<Memory>,
     /// Logged whatever the outcome.
     notes: RefCell<Vec<String>>,
@@ -55,17 +56,33 @@ pub struct Context<'a> {
 impl<'a> Context<'a> {
     pub fn new(task: &'a Task) -> Context<'a> {
         let (notes, output, pipe) = Default::default();
-        Context { task, begun_ms: clock::boottime_ms(), memory: Cell::new(task.memory), notes, output, pipe }
+        Context { task, begun_ms: clock::boottime_ms().into(), memory: Cell::new(task.memory), notes, output, pipe }
     }
 
     /// The time that the operation has in all.
     pub fn limit_ms(&self) -> u64 {
-        self.task.deadline_ms.saturating_sub(self.begun_ms)
+        self.task.limit_ms
     }
 
     /// The time that it has used.
     pub fn elapsed_ms(&self) -> u64 {
-        clock::boottime_ms() - self.begun_ms
+        clock::boottime_ms() - self.begun_ms.get()
+    }
+
+    /// Calls `step`, and counts at most this much of its time.
+    fn counting<T>(&self, most_ms: u64, step: impl FnOnce() -> T) -> T {
+        let before_ms = self.elapsed_ms();
+        let result = step();
+        self.begun_ms.set(self.begun_ms.get() + self.elapsed_ms().saturating_sub(before_ms + most_ms));
+        result
+    }
+
+    /// Calls a step that may go on for as long as the resource's device makes progress.
+    pub fn on_disk<T>(&self, work: DiskWork, step: impl FnOnce() -> T) -> T {
+        self.remember(|memory| memory.disk_work = Some(work));
+        let result = self.counting(STANDSTILL_MS, step);
+        self.remember(|memory| memory.disk_work = None);
+        result
     }
 
     /// Pauses before another attempt. False in the last quarter of the time.
@@ -75,7 +92,7 @@ impl<'a> Context<'a> {
 
     /// Pauses before another attempt. False once this share of the time is used.
     pub fn may_retry_until(&self, percent: u64) -> bool {
-        std::thread::sleep(RETRY);
+        self.counting(STANDSTILL_MS, || std::thread::sleep(RETRY));
         self.elapsed_ms() * 100 < self.limit_ms() * percent
     }
 
@@ -213,7 +230,8 @@ impl<'a> Context<'a> {
         let ended = pidfd_open(Pid::from_child(&child), PidfdFlags::empty())?;
         let mut output = Vec::new();
         let status = loop {
-            wait_readable(&[ended.as_fd(), pipe.as_fd()], None);
+            // Only a wait with a timeout can tell that the machine has stood still.
+            self.counting(STANDSTILL_MS, || wait_readable(&[ended.as_fd(), pipe.as_fd()], Some(STANDSTILL_MS / 2)));
             let status = child.try_wait()?;
             let mut chunk = [0; 1 << 16];
             if ioctl_fionread(&pipe)? > 0 {

@@ -90,10 +90,15 @@ pub fn is_on_data_disks(path: &Path, data: &[impl AsRef<str>]) -> bool {
     !below.is_empty() && below.iter().all(|disk| data.contains(disk))
 }
 
-/// Fails unless the device is entirely on `[[data]]` disks.
+/// Fails unless the device is entirely on `[[data]]` disks that the service may use.
 pub fn require_fenced(path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
-    if cx.task.emulated || is_on_data_disks(path, &cx.task.data) {
+    let own: Vec<_> = cx.task.disks.iter().filter_map(|index| cx.task.data.get(index)).collect();
+    if cx.task.emulated || is_on_data_disks(path, &own) {
         return Ok(());
+    }
+    if is_on_data_disks(path, &cx.task.data) {
+        let why = format_args!("{} is on a disk that is not among the service's `disks`; add it", path.display());
+        return Err(cx.fault(Fault::Misconfigured, why));
     }
     if scan::is_removed(path) {
         return Err(Fault::NoDevice);

@@ -71,9 +71,10 @@ impl Group<'_> {
 
 impl Resource for Group<'_> {
     fn probe(&self, cx: &Context<'_>) -> Result<Outcome, Fault> {
-        match self.held(cx)?.is_empty() {
-            true => self.inspect(cx).map(|_| Outcome::Done),
-            false => Ok(Outcome::Found),
+        match &self.held(cx)?[..] {
+            [] => self.inspect(cx).map(|_| Outcome::Done),
+            volumes if volumes.iter().all(|(_, name)| is_at_rest(name, cx)) => Ok(Outcome::Found),
+            _ => Ok(Outcome::FoundExclusive),
         }
     }
 
@@ -119,6 +120,15 @@ impl Resource for Group<'_> {
             }
         }
     }
+}
+
+/// True if an active volume is known not to write: nobody has it open, and it is linear. A thin pool or a mirror writes
+/// by itself.
+fn is_at_rest(name: &str, cx: &Context<'_>) -> bool {
+    let ask = |args: &[&str]| cx.query(cx.command("dmsetup", &[args, &[name]].concat()));
+    let is_linear = |segment: &str| matches!(segment.split(' ').nth(2), Some("linear" | "striped"));
+    ask(&["info", "--columns", "--noheadings", "--options=open"]).is_ok_and(|count| count.trim() == "0")
+        && ask(&["table"]).is_ok_and(|table| table.lines().all(is_linear))
 }
 
 /// The device mapper's name joins those of group and volume with a hyphen, and doubles the hyphens in them.

@@ -14,9 +14,11 @@ mod lvm;
 mod mmp;
 mod mount;
 mod mount_point;
-mod ocf;
-mod port;
+pub mod ocf;
+mod packages;
+pub mod port;
 mod program;
+pub mod required;
 mod script;
 pub mod task;
 pub mod unit;
@@ -53,8 +55,11 @@ pub fn serve() -> bool {
             endpoint::operate(&mut address::Address::new(*address, *prefix, interface.as_deref()), cx);
         }
         Kind::Unit(name) => operate(&unit::Unit(name), cx),
-        Kind::Agent { agent, parameters } => operate(&script::Scripted(&ocf::Agent { agent, parameters }), cx),
+        Kind::Agent { agent, name, parameters } => {
+            operate(&script::Scripted(&ocf::Agent { agent, name, parameters }), cx)
+        }
         Kind::Program(argv) => operate(&script::Scripted(&program::Program(argv)), cx),
+        Kind::Requires(required) => operate(required, cx),
         Kind::Port(number) => endpoint::operate(&mut port::Port::new(*number), cx),
     }
     true
@@ -62,7 +67,10 @@ pub fn serve() -> bool {
 
 fn operate(resource: &dyn Resource, cx: &Context<'_>) {
     let result = match cx.task.operation {
-        Operation::Probe => resource.probe(cx),
+        Operation::Probe => match resource.probe(cx) {
+            Ok(Outcome::Found) if cx.task.exclusive => Ok(Outcome::FoundExclusive),
+            result => result,
+        },
         Operation::Start => resource.start(cx).map(|()| Outcome::Done),
         Operation::Check => resource.check(cx).map(|()| Outcome::Done),
         Operation::Stop => {

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use rustix::fs::{AtFlags, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
@@ -11,6 +12,7 @@ use rustix::process::Signal;
 
 use super::context::{Context, Resource};
 use super::io_errors::{self, Witness};
+use super::task::DiskWork;
 use super::{device, file_system, mount_point, users};
 use crate::base::service::{Fault, Outcome};
 use crate::drv::mount::{self, MountTable};
@@ -20,6 +22,8 @@ use crate::drv::sys;
 const SETTLE_MS: u64 = 2_000;
 /// Time between SIGTERM and SIGKILL for the users of the file system, unless the stop has little time.
 const GRACE_MS: u64 = 2_000;
+/// The time in which a small process ends after SIGKILL.
+const EXIT: Duration = Duration::from_millis(2);
 
 /// See `Kind::Mount`.
 pub struct Mount<'a> {
@@ -76,8 +80,11 @@ impl Mount<'_> {
         let listed = MountTable::open().and_then(|table| {
             table.each(&mut |line| {
                 let (source, directory) = (&*device::mounted_node(line.source, line.number), line.directory());
+                // Rule S9: any user can choose the source of a FUSE mount, which has the major number 0.
+                let has_device = line.kind == "btrfs" || !line.number.starts_with("0:");
                 let is_ours = Some(line.number) == wanted.as_deref()
-                    || (source.starts_with("/dev")
+                    || (has_device
+                        && source.starts_with("/dev")
                         && match (&wanted, device::number(source)) {
                             // btrfs shows a number of its own.
                             (Some(wanted), Some(number)) => *wanted == number,
@@ -163,16 +170,19 @@ impl Mount<'_> {
     /// Unmounts one mount. If it is the device's, its data are written back first, because umount(2) reports no errors.
     fn unmount(&self, mounted: &Mounted, cx: &Context<'_>) -> Result<(), Errno> {
         let Mounted { directory, id, .. } = mounted;
-        if mounted.is_ours {
-            // Its users have to end first, or they would write more.
-            if mount_point::is_busy(directory, id) {
-                return Err(Errno::BUSY);
-            }
+        if !mounted.is_ours {
+            return mount_point::unmount(directory, id);
+        }
+        // Its users have to end first, or they would write more.
+        if mount_point::is_busy(directory, id) {
+            return Err(Errno::BUSY);
+        }
+        cx.on_disk(DiskWork::WriteBack, || {
             if let Some(root) = mounted.root() {
                 self.errors(mounted, &root, cx).flush(cx);
             }
-        }
-        mount_point::unmount(directory, id)
+            mount_point::unmount(directory, id)
+        })
     }
 
     /// Tries each mount once, from the inside out, and signals the users of those that are busy.
@@ -190,6 +200,11 @@ impl Mount<'_> {
                 users::detach_everywhere(&mounts[0].number, number, directory);
             } else if let (Err(Errno::BUSY), Some(signal)) = (self.unmount(mounted, cx), signal) {
                 users::signal(number, directory, signal, cx);
+                // New users may keep coming, as from a cron job or a web server. The best moment is just after a kill.
+                if signal == Signal::KILL {
+                    std::thread::sleep(EXIT);
+                    let _ = self.unmount(mounted, cx);
+                }
             }
         }
     }
@@ -204,6 +219,9 @@ impl Mount<'_> {
             mounts = self.mounts(cx)?;
             if mounts.is_empty() && is_free(&path) {
                 return Ok(());
+            }
+            if let (Some(signal), Some(number), []) = (signal, device::number(&path), &mounts[..]) {
+                users::signal_in_user_namespaces(&number, signal, cx);
             }
             if !cx.may_retry() {
                 let user = users::describe_remaining(&device::number(&path).unwrap_or_default(), self.directory);
@@ -264,7 +282,7 @@ impl Resource for Mount<'_> {
         let witness = Witness::open(Some(&path));
         witness.forget();
         cx.remember(|memory| memory.unconfirmed_writes = true);
-        if let Err(fault) = self.mount(&path, kind, cx) {
+        if let Err(fault) = cx.on_disk(DiskWork::Repair, || self.mount(&path, kind, cx)) {
             witness.confirm(self.device, cx);
             return Err(if cx.memory().io_error { Fault::Io } else { fault });
         }

@@ -21,19 +21,20 @@ const DEGRADED: u8 = 190;
 const DEGRADED_PROMOTED: u8 = 191;
 
 /// See `Kind::Agent`.
-pub struct Agent<'a> {
+pub(super) struct Agent<'a> {
     pub agent: &'a str,
+    pub name: &'a str,
     pub parameters: &'a str,
 }
 
-fn root() -> String {
+/// The value of `OCF_ROOT`.
+pub fn root() -> String {
     env::var("OCF_ROOT").unwrap_or_else(|_| ROOT.into())
 }
 
-impl Agent<'_> {
-    fn path(&self) -> String {
-        format!("{}/resource.d/{}", root(), self.agent.replace(':', "/"))
-    }
+/// The file of the agent `provider:type`.
+pub fn path(agent: &str) -> String {
+    format!("{}/resource.d/{}", root(), agent.replace(':', "/"))
 }
 
 impl Script for Agent<'_> {
@@ -48,12 +49,12 @@ impl Script for Agent<'_> {
         let _ = fs::create_dir_all(&state);
         // Agents recognize a probe by the interval 0.
         let interval_ms = if task.operation == Operation::Check { task.check_ms } else { 0 };
-        let mut command = cx.command(&self.path(), &[action]);
+        let mut command = cx.command(&path(self.agent), &[action]);
         command.envs([
             ("OCF_ROOT", root().as_str()),
             ("OCF_RA_VERSION_MAJOR", "1"),
             ("OCF_RA_VERSION_MINOR", "1"),
-            ("OCF_RESOURCE_INSTANCE", &task.instance()),
+            ("OCF_RESOURCE_INSTANCE", &if self.name.is_empty() { task.instance() } else { self.name.into() }),
             ("OCF_RESOURCE_PROVIDER", provider),
             ("OCF_RESOURCE_TYPE", name),
             ("OCF_RESKEY_CRM_meta_interval", &interval_ms.to_string()),
@@ -86,6 +87,6 @@ impl Script for Agent<'_> {
     }
 
     fn is_missing(&self) -> bool {
-        !Path::new(&self.path()).exists()
+        !Path::new(&path(self.agent)).exists()
     }
 }

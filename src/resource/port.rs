@@ -13,7 +13,7 @@ use crate::base::service::{Fault, Outcome};
 const BACKLOG: i32 = 128;
 
 /// A port on all addresses of the machine.
-pub struct Port {
+pub(super) struct Port {
     number: u16,
     listener: Option<OwnedFd>,
 }
@@ -23,33 +23,42 @@ impl Port {
         Port { number, listener: None }
     }
 
-    fn bind(&self) -> Result<OwnedFd, Errno> {
-        let open = |family| net::socket_with(family, SocketType::STREAM, SocketFlags::NONBLOCK, None);
-        let (socket, any): (_, IpAddr) = match open(AddressFamily::INET6) {
-            Ok(socket) => sockopt::set_ipv6_v6only(&socket, false).map(|()| (socket, Ipv6Addr::UNSPECIFIED.into()))?,
-            Err(_) => (open(AddressFamily::INET)?, Ipv4Addr::UNSPECIFIED.into()),
-        };
-        sockopt::set_socket_reuseaddr(&socket, true)?;
-        net::bind(&socket, &SocketAddr::new(any, self.number)).map(|()| socket)
+    fn refused(&self, errno: Errno, cx: &Context<'_>) -> Fault {
+        let user = self.user().map_or(String::new(), |uid| format!(", which user {uid} has"));
+        cx.cannot("listen on port", &format!("{}{user}", self.number), errno.into())
     }
 
-    fn refused(&self, errno: Errno, cx: &Context<'_>) -> Fault {
-        cx.cannot("listen on port", &self.number.to_string(), errno.into())
+    /// The owner of a socket on the port (proc_net(5)).
+    fn user(&self) -> Option<u32> {
+        let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| std::fs::read_to_string(path).unwrap_or_default());
+        tables.concat().lines().find_map(|line| {
+            let mut fields = line.split_ascii_whitespace();
+            fields.nth(1)?.strip_suffix(&format!(":{:04X}", self.number))?;
+            fields.nth(5)?.parse().ok()
+        })
     }
+}
+
+/// Binds the port without listening. No other user can bind it while the socket is open, but this one can (rule S9).
+pub fn reserve(number: u16) -> Result<OwnedFd, Errno> {
+    let open =
+        |family| net::socket_with(family, SocketType::STREAM, SocketFlags::NONBLOCK | SocketFlags::CLOEXEC, None);
+    let (socket, any): (_, IpAddr) = match open(AddressFamily::INET6) {
+        Ok(socket) => sockopt::set_ipv6_v6only(&socket, false).map(|()| (socket, Ipv6Addr::UNSPECIFIED.into()))?,
+        Err(_) => (open(AddressFamily::INET)?, Ipv4Addr::UNSPECIFIED.into()),
+    };
+    sockopt::set_socket_reuseport(&socket, true)?;
+    net::bind(&socket, &SocketAddr::new(any, number)).map(|()| socket)
 }
 
 impl Endpoint for Port {
     fn probe(&self, cx: &Context<'_>) -> Result<Outcome, Fault> {
-        match self.bind() {
-            // The owner may be on the same machine.
-            Err(Errno::ADDRINUSE) if cx.task.emulated => Ok(Outcome::Done),
-            bound => bound.map(|_| Outcome::Done).map_err(|errno| self.refused(errno, cx)),
-        }
+        reserve(self.number).map(|_| Outcome::Done).map_err(|errno| self.refused(errno, cx))
     }
 
     fn hold(&mut self, _: u64, cx: &Context<'_>) -> Result<(), Fault> {
         if self.listener.is_none() {
-            let listener = self.bind().and_then(|socket| net::listen(&socket, BACKLOG).map(|()| socket));
+            let listener = reserve(self.number).and_then(|socket| net::listen(&socket, BACKLOG).map(|()| socket));
             self.listener = Some(listener.map_err(|errno| self.refused(errno, cx))?);
         }
         Ok(())

@@ -6,8 +6,8 @@
 
 use super::cgroup::Cgroup;
 use super::context::{Context, Resource, WAIT_PERCENT};
-use super::mount;
 use super::task::Memory;
+use super::{mount, packages};
 use crate::base::service::{Fault, Outcome};
 use crate::drv::os::clock;
 
@@ -65,7 +65,7 @@ impl Scripted<'_> {
             // The daemon has had its time, and `stop` would wait for it again.
             cgroup.kill(cx)?;
         }
-        cx.remember(|memory| memory.stop_interrupted = true);
+        cx.remember(|memory| (memory.stop_interrupted, memory.stop_tried) = (true, true));
         let stopped = self.0.act("stop", cx);
         let mut signalled = false;
         if let Some(cgroup) = cgroup {
@@ -123,7 +123,7 @@ impl Resource for Scripted<'_> {
         cx.forget();
         let was_active = cx.memory().active;
         // A start that is killed may have started anything.
-        cx.remember(|memory| (memory.active, memory.stop_interrupted) = (true, false));
+        cx.remember(|memory| (memory.active, memory.stop_interrupted, memory.stop_tried) = (true, false, false));
         let visit = Cgroup::enter(cx);
         cx.remember(|memory| memory.untracked = visit.is_err());
         if let Err(error) = &visit {
@@ -157,13 +157,17 @@ impl Resource for Scripted<'_> {
         }
         match status {
             Status::Running => cx.remember_contained(contained),
-            Status::Stopped => return Err(Fault::NotRunning),
+            Status::Stopped => return Err(packages::stopped(cx)),
             Status::Dead(fault) | Status::Unknown(fault) => return Err(fault),
         }
-        Ok(())
+        packages::running(&Cgroup::of_resource(cx).map_or(Vec::new(), |cgroup| cgroup.processes()), cx)
     }
 
     fn stop(&self, cx: &Context<'_>) -> Result<(), Fault> {
+        if cx.task.is_forgotten && cx.memory().stop_tried && !cx.task.exclusive {
+            // Rule S8: the operator's word takes the place of the script's, never that of the empty cgroup.
+            return Cgroup::of_resource(cx).map_or(Ok(()), |cgroup| cgroup.kill(cx));
+        }
         let (stopped, signalled) = self.stop_processes(cx)?;
         let mut status = self.status_after(stopped, cx);
         while status == Status::Running && (stopped.is_ok() || signalled) && cx.may_retry_until(WAIT_PERCENT) {

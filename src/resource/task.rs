@@ -12,6 +12,7 @@ use rustix::net::{RecvFlags, SendFlags};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::base::DiskSet;
 use crate::base::limits::{DATA_DISKS_MAX, NAME_BYTES_MAX, PATH_BYTES_MAX, RESOURCES_MAX};
 use crate::base::service::{Operation, Outcome};
 use crate::config::service::Kind;
@@ -42,18 +43,24 @@ pub struct Task {
     pub memory: Memory,
     /// See `Resource::trust_stop`.
     pub trust_stop: bool,
+    /// See `Resource::exclusive`.
+    pub exclusive: bool,
+    /// See `Supervised::is_forgotten`.
+    pub is_forgotten: bool,
     /// See `Service::outside`.
     pub outside: bool,
     /// Time between two checks.
     pub check_ms: u32,
-    /// When the agent kills the process, by CLOCK_BOOTTIME.
-    pub deadline_ms: u64,
+    /// The time until the agent kills the process. Neither pauses of the machine nor `DiskWork` count.
+    pub limit_ms: u64,
     /// The first `ToLeaseHolder::Lease`.
     pub lease_ms: u64,
     /// Name of this node.
     pub node: String<NAME_BYTES_MAX>,
     /// The `[[data]]` disks.
     pub data: Vec<String<PATH_BYTES_MAX>, DATA_DISKS_MAX>,
+    /// Those of them that the service may use.
+    pub disks: DiskSet,
     /// The disks are emulated, and other nodes may run on the same machine.
     pub emulated: bool,
     /// systemd is stopping quorate-services.service.
@@ -87,6 +94,21 @@ pub struct Memory {
     pub unconfirmed_writes: bool,
     /// The file system has had an I/O error since it was mounted.
     pub io_error: bool,
+    /// The `stop` of a script has run since its last start.
+    pub stop_tried: bool,
+    /// Since when, by CLOCK_BOOTTIME, the daemon has been down while packages are installed.
+    pub upgrade_ms: Option<u64>,
+    /// What the operation is waiting for on `device`. It is not killed while that makes progress.
+    pub disk_work: Option<DiskWork>,
+}
+
+/// A step that is usually instant, and sometimes takes an hour.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DiskWork {
+    /// An fsck, or the replay of a journal.
+    Repair,
+    /// A file system without users writes its data back.
+    WriteBack,
 }
 
 /// Identifies a block device until the machine boots.

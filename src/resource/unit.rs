@@ -5,7 +5,8 @@ use std::{fs, io};
 
 use super::cgroup::Cgroup;
 use super::context::{Context, Resource};
-use crate::base::service::{Fault, Outcome};
+use super::packages;
+use crate::base::service::{Fault, Operation, Outcome};
 
 /// Exists if systemd manages this machine (sd_booted(3)).
 const BOOTED: &str = "/run/systemd/system";
@@ -42,6 +43,10 @@ impl Properties {
         self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('=')).unwrap_or_default()
     }
 
+    fn is_active(&self) -> bool {
+        matches!(self.get("ActiveState"), "active" | "reloading" | "refreshing")
+    }
+
     fn is_inactive(&self) -> bool {
         matches!(self.get("ActiveState"), "inactive" | "failed")
     }
@@ -72,14 +77,26 @@ impl Unit<'_> {
 
     /// Writes the drop-in below this directory of systemd's search path.
     pub fn guard_in(&self, units: &str) -> io::Result<()> {
+        self.write_drop_in(units, "part of", &format!("AssertPathExists={}\n", self.own_file()))
+    }
+
+    /// Writes the drop-in of a unit that a service requires, so that it outlasts the service at shutdown.
+    pub fn keep_for_services(&self) -> io::Result<()> {
+        self.write_drop_in(DROP_INS, "required by", "")
+    }
+
+    fn write_drop_in(&self, units: &str, relation: &str, lines: &str) -> io::Result<()> {
         let dir = format!("{units}/{}.d", self.0);
         fs::create_dir_all(&dir)?;
         let text = format!(
-            "# This unit is part of a service of the cluster: see `quorate services`.\n\
-             [Unit]\nAssertPathExists={}\nBefore=quorate-services.service\n",
-            self.own_file()
+            "# This unit is {relation} a service of the cluster: see `quorate services`.\n\
+             [Unit]\n{lines}Before=quorate-services.service\n"
         );
         fs::write(format!("{dir}/{DROP_IN}"), text)
+    }
+
+    pub(super) fn is_active(&self, cx: &Context<'_>) -> Result<bool, Fault> {
+        self.show(cx).map(|unit| unit.is_active())
     }
 
     /// Removes the drop-in.
@@ -120,7 +137,11 @@ impl Unit<'_> {
     /// Fails if the unit has failed and needs no process to be active. Its daemon may be anywhere, and only `ExecStop=`
     /// ends it. That has failed, or was skipped after a failed start (systemd.service(5)).
     fn require_clean_stop(&self, unit: &Properties, cx: &Context<'_>) -> Result<(), Fault> {
-        if unit.get("ActiveState") == "failed" && unit.get("RemainAfterExit") == "yes" && cx.memory().active {
+        if unit.get("ActiveState") == "failed"
+            && unit.get("RemainAfterExit") == "yes"
+            && cx.memory().active
+            && !cx.task.is_forgotten
+        {
             let why =
                 format_args!("{0} has failed; stop its daemon by hand, then `systemctl reset-failed {0}`", self.0);
             return Err(cx.fault(Fault::Busy, why));
@@ -200,9 +221,16 @@ impl Resource for Unit<'_> {
             return Ok(());
         }
         let unit = self.show(cx)?;
-        if !matches!(unit.get("ActiveState"), "active" | "reloading" | "refreshing") {
-            return Err(self.unexpected(Fault::NotRunning, &unit, cx));
+        if !unit.is_active() {
+            let was_stopped = cx.task.operation == Operation::Check && unit.get("Result") == "success";
+            return Err(self.unexpected(
+                if was_stopped { packages::stopped(cx) } else { Fault::NotRunning },
+                &unit,
+                cx,
+            ));
         }
+        // Whether a unit is restarted after an upgrade is up to its package.
+        packages::running(&[], cx)?;
         // The file is not created here: an abandoned check must not undo a stop.
         if let Ok(file) = fs::File::options().write(true).truncate(true).open(self.own_file()) {
             let _ = rustix::io::write(file, format!("{} {}", unit.get("InvocationID"), unit.get("MainPID")).as_bytes());

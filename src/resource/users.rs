@@ -28,8 +28,15 @@ impl Process {
         name(self.0)
     }
 
-    fn shares_namespace(&self) -> bool {
-        fs::read_link(self.1.join("ns/mnt")).ok() == fs::read_link("/proc/self/ns/mnt").ok()
+    /// `kind` is a file of /proc/PID/ns.
+    fn shares_namespace(&self, kind: &str) -> bool {
+        let of = |process: &Path| fs::read_link(process.join("ns").join(kind)).ok();
+        of(&self.1) == of(Path::new("/proc/self"))
+    }
+
+    /// Its real user id.
+    fn uid(&self) -> Option<u32> {
+        read(&self.1.join("status")).split_once("\nUid:")?.1.split_ascii_whitespace().next()?.parse().ok()
     }
 
     /// The id of a mount of the device with this number in its namespace: on `directory`, or anywhere.
@@ -48,7 +55,7 @@ impl Process {
         let has_path = mount::use_of(&self.1, directory).is_some()
             || files.any(|file| self.bound_path(&file).is_some_and(|path| path.starts_with(directory)));
         // In a container the same path may be another file system.
-        has_path && (self.shares_namespace() || self.mount_of(number, Some(directory)).is_some())
+        has_path && (self.shares_namespace("mnt") || self.mount_of(number, Some(directory)).is_some())
     }
 
     /// Where a Unix socket is bound. /proc/net/unix only has the name given to bind(2), which may be relative.
@@ -86,6 +93,20 @@ pub fn signal(number: &str, directory: &Path, signal: Signal, cx: &Context<'_>) 
     }
 }
 
+/// Rule S9: signals the processes of users who keep the device with this number mounted in a namespace of their own.
+/// Containers without a user namespace are left alone: only root can have made them.
+pub fn signal_in_user_namespaces(number: &str, signal: Signal, cx: &Context<'_>) {
+    let keeps = |process: &Process| !process.shares_namespace("user") && process.mount_of(number, None).is_some();
+    for process in Process::all().filter(keeps) {
+        let name = process.name();
+        if let Some(uid @ 1..) = process.uid()
+            && kill_process(process.0, signal).is_ok()
+        {
+            cx.note(format_args!("killed {name} of user {uid}, whose mount namespace keeps the file system"));
+        }
+    }
+}
+
 /// Detaches a tree of mounts from every namespace that has the outer file system. This must not propagate, and so
 /// each sandboxed daemon would keep its copy.
 pub fn detach_everywhere(outer_number: &str, number: &str, directory: &Path) {
@@ -98,7 +119,7 @@ pub fn detach_everywhere(outer_number: &str, number: &str, directory: &Path) {
 
 /// A process in another mount namespace that has the device with this number mounted.
 pub fn in_other_namespace(number: &str) -> Option<String> {
-    let holds = |process: &Process| !process.shares_namespace() && process.mount_of(number, None).is_some();
+    let holds = |process: &Process| !process.shares_namespace("mnt") && process.mount_of(number, None).is_some();
     Process::all().find(holds).map(|process| process.name())
 }
 

@@ -108,14 +108,16 @@ pub fn kind_of(what: &AgentEvent) -> Option<(Kind, Option<NodeId>)> {
 /// The events about services whose sentences begin with `ALARM`.
 fn service_alarm(event: ServiceEvent) -> Option<(Kind, Option<NodeId>)> {
     let node = match event {
-        ServiceEvent::State(_, node, State::Stuck) | ServiceEvent::Tainted(_, node) => Some(node),
+        ServiceEvent::State(_, node, State::Stuck)
+        | ServiceEvent::Tainted(_, node)
+        | ServiceEvent::Found(_, node, _) => Some(node),
         ServiceEvent::Failed(_, node, failure) if needs_repair(failure) => Some(node),
         ServiceEvent::Amended(Amendment { request, .. })
-            if matches!(request.verb, Verb::Reset | Verb::Conflict | Verb::ResetAfterFault) =>
+            if matches!(request.verb, Verb::Reset | Verb::Conflict | Verb::ResetAfterFault | Verb::Pin) =>
         {
             request.node
         }
-        ServiceEvent::GaveUp(..) | ServiceEvent::LeaseLost => None,
+        ServiceEvent::GaveUp(..) | ServiceEvent::Overdue(..) | ServiceEvent::LeaseLost => None,
         _ => return None,
     };
     Some((Kind::Alarm, node))

@@ -50,6 +50,8 @@ pub const fn verb_name(verb: Verb) -> &'static str {
         Verb::Reset => "reset",
         Verb::Conflict => "conflict",
         Verb::ResetAfterFault => "reset-after-fault",
+        Verb::Pin => "pin",
+        Verb::Forget => "forget",
     }
 }
 
@@ -89,17 +91,17 @@ impl ServiceCommand {
             (Verb::Move, Some(_), _, _)
                 | (Verb::Start, Some(_), _, false)
                 | (Verb::Stop | Verb::Restart, Some(_), None, _)
-                | (Verb::Freeze | Verb::Thaw, Some(_), None, false)
+                | (Verb::Freeze | Verb::Thaw | Verb::Forget, Some(_), None, false)
                 | (Verb::Drain | Verb::Undrain, None, _, false)
         );
         is_valid.then_some(ServiceCommand { verb, service, node, force })
     }
 
-    /// True if it may interrupt clients, and therefore needs a confirmation. A start on a named node may be a move.
+    /// True if it may do harm, and therefore needs a confirmation. A start on a named node may be a move.
     pub const fn interrupts(&self) -> bool {
         matches!(
             (self.verb, self.node),
-            (Verb::Stop | Verb::Restart | Verb::Move | Verb::Drain, _) | (Verb::Start, Some(_))
+            (Verb::Stop | Verb::Restart | Verb::Move | Verb::Drain | Verb::Forget, _) | (Verb::Start, Some(_))
         )
     }
 }

@@ -104,9 +104,9 @@ pub static WORDS: [Usage; 38] = [
     row(
         Kind::Change,
         "service",
-        "start NAME [NODE] | move NAME [NODE] [--force] | stop|restart NAME [--force] | freeze|thaw NAME",
-        "`service start|stop|restart|move|freeze|thaw NAME [NODE]`",
-        &["start", "stop", "restart", "move", "freeze", "thaw"],
+        "start NAME [NODE] | move NAME [NODE] [--force] | stop|restart NAME [--force] | freeze|thaw|forget NAME",
+        "`service start|stop|restart|move|freeze|thaw|forget NAME [NODE]`",
+        &["start", "stop", "restart", "move", "freeze", "thaw", "forget"],
     ),
     row(Kind::Change, "drain", "[NODE]", "move all services off this node, or `drain NODE`; asks first", &[]),
     row(Kind::Change, "undrain", "[NODE]", "let this node run services again, or `undrain NODE`", &[]),

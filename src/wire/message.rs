@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::directives::ServiceRequest;
 use crate::base::limits::{BLOB_BYTES_MAX, PAGE_LOCKSPACES_MAX, SERVICES_MAX};
-use crate::base::service::{Plan, ServiceReport};
+use crate::base::service::{Plan, ServiceId, ServiceReport, State};
 use crate::base::{
     Change, ConfigStamp, Incarnation, JoinGeneration, JoinGenerations, LockspaceName, NodeId, NodeSet, Nonce,
     PLOCK_ITEMS, Phase, PlockAnswer, PlockItem, Proposal, Term, View, ViewId, serde_array,
@@ -188,6 +188,8 @@ pub struct ServicesReport {
     pub plan: Plan,
     /// The services, by their indices in the view's configuration.
     pub services: [ServiceReport; SERVICES_MAX],
+    /// A service that the sender still holds by an outdated definition, and its state (rule S8).
+    pub outdated: Option<(ServiceId, State)>,
     /// The request of the sender's operator, until a view has carried it out.
     pub request: Option<ServiceRequest>,
 }

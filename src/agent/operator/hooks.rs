@@ -308,7 +308,11 @@ fn service_kind(event: ServiceEvent) -> Option<(Kind, Option<NodeId>)> {
     let (kind, node) = match event {
         ServiceEvent::State(_, node, State::Running) => (Kind::ServiceStarted, node),
         ServiceEvent::State(_, node, state) if !state.holds() => (Kind::ServiceStopped, node),
-        ServiceEvent::Failed(_, node, failure) if failure.operation != Operation::Probe => (Kind::ServiceFailed, node),
+        ServiceEvent::Failed(_, node, failure)
+            if failure.operation != Operation::Probe && !failure.fault.is_of_upgrade() =>
+        {
+            (Kind::ServiceFailed, node)
+        }
         _ => return None,
     };
     Some((kind, Some(node)))
@@ -316,7 +320,11 @@ fn service_kind(event: ServiceEvent) -> Option<(Kind, Option<NodeId>)> {
 
 fn service_of(event: ServiceEvent) -> Option<ServiceId> {
     match event {
-        ServiceEvent::State(id, ..) | ServiceEvent::Failed(id, ..) | ServiceEvent::GaveUp(id, _) => Some(id),
+        ServiceEvent::State(id, ..)
+        | ServiceEvent::Failed(id, ..)
+        | ServiceEvent::Found(id, ..)
+        | ServiceEvent::Overdue(id, _)
+        | ServiceEvent::GaveUp(id, _) => Some(id),
         ServiceEvent::Amended(Amendment { request, .. }) => Some(request.service),
         _ => None,
     }

@@ -2,88 +2,138 @@
 //! `crate::resource`), so that it can neither block the loop nor use its memory, and can be killed as a whole.
 
 mod child;
+mod deadline;
 mod runner;
 
 use std::process::Stdio;
 
 use rustix::event::PollFd;
-
 use rustix::process::Pid;
 
 use super::operator::event_log::EventLog;
 use super::workload::gate;
 use crate::base::limits::SERVICES_MAX;
-use crate::base::{NodeId, ServiceId};
+use crate::base::{DiskSet, NodeId, ServiceId};
+use crate::cluster::Node;
 use crate::cluster::event::{Action, Event};
-use crate::config::Cluster;
-use crate::config::service::{Kind, Services};
+use crate::config::service::{Kind, Service};
+use crate::config::{Cluster, defaults};
+use crate::resource::required;
 use crate::resource::task::Task;
 use crate::resource::unit::{self, Unit};
+use deadline::Deadline;
 use runner::{Job, Runner};
 
 /// The resources of all services on this node.
 pub struct Resources {
     node: NodeId,
     emulated: bool,
-    /// The configuration that `services` comes from. A service is stopped by the one that started it (rule V2).
-    version: u32,
-    services: Services,
-    runners: heapless::Vec<Runner, SERVICES_MAX>,
+    /// The room for all is reserved, and only that of the configured ones is ever touched.
+    runners: Vec<Runner>,
+    /// For each runner, the definition by which it works, and its digest. A service is stopped by the one that started
+    /// it (rule V2).
+    services: Vec<(Service, u32)>,
+    /// systemd has not been told of a change to the drop-ins yet.
+    reload_due: bool,
 }
 
 impl Resources {
     /// Also guards the units, which in an initramfs happens before systemd could start them.
     pub fn new(cluster: &Cluster, node: NodeId, emulated: bool) -> Box<Resources> {
-        let runners = heapless::Vec::new();
-        let mut resources = Box::new(Resources { node, emulated, version: 0, services: Services::NONE, runners });
-        resources.adopt(cluster);
+        let (runners, services) = (Vec::with_capacity(SERVICES_MAX), Vec::with_capacity(SERVICES_MAX));
+        let mut resources = Box::new(Resources { node, emulated, runners, services, reload_due: false });
+        cluster.services.iter().for_each(|service| resources.define(service));
+        if !emulated {
+            // Otherwise the generator goes on guarding the units of the file, which is safe.
+            let _ = unit::take_over_guards();
+        }
+        resources.reload_systemd();
         resources
     }
 
-    /// Switches to the active configuration once the core supervises its services.
-    pub fn follow(&mut self, supervised_version: u32, cluster: &Cluster) {
-        if supervised_version == cluster.version && self.version != cluster.version {
-            self.adopt(cluster);
+    /// Takes the definitions by which the core supervises its services. `cluster` is the active configuration.
+    pub fn follow(&mut self, node: &Node, cluster: &Cluster) {
+        // Until this node is a member, the core supervises nothing.
+        let is_configured =
+            |id| node.supervised().next().is_none() && node.settings().services.iter().any(|it| it.id == id);
+        let is_wanted = |id| node.supervised().any(|it| it.spec.id == id) || is_configured(id);
+        while let Some(index) = self.runners.iter().position(|runner| !is_wanted(runner.service)) {
+            self.runners.swap_remove(index).abandon();
+            let (old, _) = self.services.swap_remove(index);
+            self.update_drop_ins(&old);
+        }
+        for supervised in node.supervised() {
+            let id = supervised.spec.id;
+            if self.index(id).is_none_or(|index| self.services[index].1 != supervised.spec.digest) {
+                cluster.services.get(id).into_iter().for_each(|service| self.define(service));
+            }
+            if let Some(runner) = self.runners.iter_mut().find(|runner| runner.service == id) {
+                (runner.is_starting, runner.is_forgotten) = (supervised.is_starting, supervised.is_forgotten);
+            }
+        }
+        self.reload_systemd();
+    }
+
+    fn index(&self, service: ServiceId) -> Option<usize> {
+        self.runners.iter().position(|runner| runner.service == service)
+    }
+
+    /// Adds a service, or replaces the one with its name.
+    fn define(&mut self, service: Service) {
+        let (index, entry) = (self.index(service.id()), (service.clone(), service.digest()));
+        if let Some(index) = index {
+            let (old, _) = std::mem::replace(&mut self.services[index], entry);
+            if old.resources_digest() == service.resources_digest() {
+                return;
+            }
+            self.runners[index].clear();
+            self.update_drop_ins(&old);
+        } else {
+            self.runners.push(Runner::new(service.id()));
+            self.services.push(entry);
+        }
+        self.runners[index.unwrap_or(self.services.len() - 1)].reserve_ports(&service.resources);
+        self.update_drop_ins(&service);
+    }
+
+    /// Writes or removes the drop-in of each unit that this definition names, as the present ones need it. They are in
+    /// /run, which does not block.
+    fn update_drop_ins(&mut self, changed: &Service) {
+        for name in changed.kinds().filter(|_| !self.emulated).filter_map(|kind| unit_of(&kind)) {
+            let kinds = self.services.iter().flat_map(|(service, _)| service.kinds());
+            let uses = kinds.filter(|kind| unit_of(kind).as_ref() == Some(&name));
+            let updated = match uses.map(|kind| matches!(kind, Kind::Unit(_))).max() {
+                Some(true) => Unit(&name).guard(),
+                Some(false) => Unit(&name).keep_for_services(),
+                None => Unit(&name).unguard(),
+            };
+            if let Err(error) = updated {
+                log::error!("cannot update the drop-in that ties {name} to the cluster's services: {error}");
+            }
+            self.reload_due = true;
         }
     }
 
-    fn adopt(&mut self, cluster: &Cluster) {
-        if !self.emulated {
-            guard_units(&self.services, &cluster.services);
-        }
-        self.version = cluster.version;
-        self.runners.retain_mut(|runner| {
-            let digest = |services: &Services| services.get(runner.service).map(|service| service.resources_digest());
-            let (before, now) = (digest(&self.services), digest(&cluster.services));
-            if now != before {
-                // The old resources are stopped, and others take their places.
-                runner.memories = Default::default();
-            }
-            if now.is_none() {
-                runner.abandon();
-            }
-            now.is_some()
-        });
-        self.services.clone_from(&cluster.services);
-        for service in cluster.services.iter() {
-            if self.runner(service.id()).is_none() {
-                // Cannot overflow: same capacity.
-                let _ = self.runners.push(Runner::new(service.id()));
+    fn reload_systemd(&mut self) {
+        if std::mem::take(&mut self.reload_due) && unit::has_systemd() {
+            let mut reload = gate::this_binary("child");
+            // The loop reaps it like an orphan.
+            if let Err(error) = reload.args(["--", "run", "systemctl", "daemon-reload"]).stdout(Stdio::null()).spawn() {
+                log::error!("cannot start `systemctl daemon-reload`: {error}; run it by hand");
             }
         }
-    }
-
-    fn runner(&mut self, service: ServiceId) -> Option<&mut Runner> {
-        self.runners.iter_mut().find(|runner| runner.service == service)
     }
 
     /// Takes the action if it is an operation on a resource. `turn` begins it.
     pub fn submit(&mut self, asked_ms: u64, action: &Action) {
         if let Action::Resource { op, service, resource, operation, timeout_ms } = *action
-            && let Some(runner) = self.runner(service)
+            && let Some(index) = self.index(service)
         {
-            let deadline_ms = asked_ms + u64::from(timeout_ms);
-            runner.submit(Job { op, resource: resource.into(), operation, asked_ms, deadline_ms });
+            let (resources, resource) = (&self.services[index].0.resources, resource.into());
+            let monitors_link = resources.iter().nth(resource).and_then(|it| it.monitor_link).unwrap_or(true);
+            let deadline = Deadline::new(asked_ms, timeout_ms);
+            self.runners[index].reserve_ports(resources);
+            self.runners[index].submit(Job { op, resource, operation, monitors_link, deadline });
         }
     }
 
@@ -99,40 +149,44 @@ impl Resources {
     /// Passes the lease on, and begins the operation that has waited longest. One process per turn keeps turns short.
     pub fn turn(&mut self, now_ms: u64, lease_ms: u64, shutting_down: bool, cluster: &Cluster) {
         self.runners.iter_mut().for_each(|runner| runner.tend(lease_ms, now_ms));
-        let ready = self.runners.iter_mut().filter_map(|runner| Some((runner.ready()?, runner)));
-        let Some((job, runner)) = ready.min_by_key(|(job, _)| job.op) else { return };
-        let task = self.services.get(runner.service).and_then(|service| {
-            let resource = service.resources.iter().nth(job.resource)?;
-            let mounts = service.resources.iter().take(job.resource).filter_map(|earlier| match &earlier.kind {
-                Kind::Mount { device, directory, .. } => Some([device.clone(), directory.clone()]),
+        let all = self.runners.iter_mut().zip(&self.services);
+        let ready = all.filter_map(|(runner, (service, _))| Some((runner.ready()?, runner, service)));
+        let Some((job, runner, service)) = ready.min_by_key(|(job, ..)| job.op) else { return };
+        let task = service.resources.iter().nth(job.resource).map(|resource| {
+            let earlier = || service.kinds().take(job.resource);
+            let mounts = earlier().filter_map(|kind| match kind {
+                Kind::Mount { device, directory, .. } => Some([device, directory]),
                 _ => None,
             });
-            Some(Task {
+            Task {
                 op: job.op,
                 operation: job.operation,
                 kind: resource.kind.clone(),
                 service: service.name.clone(),
                 resource: job.resource as u8,
-                dependent: service.resources.iter().take(job.resource).any(|earlier| !earlier.kind.is_endpoint()),
+                dependent: earlier().any(|kind| !kind.is_endpoint() && !matches!(kind, Kind::Requires(_))),
                 mounts: mounts.collect(),
                 memory: runner.memories[job.resource],
                 trust_stop: resource.trust_stop,
+                exclusive: resource.exclusive.unwrap_or_else(|| defaults::exclusive(&resource.kind)),
+                is_forgotten: runner.is_forgotten,
                 outside: service.outside,
                 check_ms: resource.check_ms,
-                deadline_ms: job.deadline_ms,
+                limit_ms: job.deadline.left_ms(),
                 lease_ms,
                 node: cluster.node(self.node).map(|node| node.name.clone()).unwrap_or_default(),
                 data: cluster.data.iter().map(|disk| disk.device.clone()).collect(),
+                disks: service.disks.unwrap_or(DiskSet::ALL),
                 emulated: self.emulated,
                 shutting_down,
-            })
+            }
         });
         runner.begin(job, task);
     }
 
     /// The longest time that stopping all services may take, including a start that has to end first.
     pub fn stop_ms(&self) -> u64 {
-        let times_ms = self.services.iter().map(|service| {
+        let times_ms = self.services.iter().map(|(service, _)| {
             let start_ms = service.resources.iter().map(|resource| resource.start_ms).max().unwrap_or(0);
             service.resources.iter().fold(u64::from(start_ms), |sum_ms, resource| sum_ms + u64::from(resource.stop_ms))
         });
@@ -165,28 +219,11 @@ impl Resources {
     }
 }
 
-/// Removes the drop-ins of dropped units and writes those of new ones. They are in /run, which does not block.
-fn guard_units(before: &Services, now: &Services) {
-    let mut changed = false;
-    for (services, others, guards) in [(before, now, false), (now, before, true)] {
-        for resource in services.iter().flat_map(|service| service.resources.iter().collect::<Vec<_>>()) {
-            let Kind::Unit(name) = &resource.kind else { continue };
-            if others.iter().any(|other| other.resources.iter().any(|other| other.kind == resource.kind)) {
-                continue;
-            }
-            changed = true;
-            if let Err(error) = if guards { Unit(name).guard() } else { Unit(name).unguard() } {
-                log::error!("cannot update the drop-in that keeps {name} from starting on other nodes: {error}");
-            }
-        }
-    }
-    // Otherwise the generator goes on guarding the units of the file, which is safe.
-    let _ = unit::take_over_guards();
-    if changed && unit::has_systemd() {
-        let mut reload = gate::this_binary("child");
-        // The loop reaps it like an orphan.
-        if let Err(error) = reload.args(["--", "run", "systemctl", "daemon-reload"]).stdout(Stdio::null()).spawn() {
-            log::error!("cannot start `systemctl daemon-reload`: {error}; run it by hand");
-        }
+/// The systemd unit that a resource starts or requires.
+fn unit_of(kind: &Kind) -> Option<String> {
+    match kind {
+        Kind::Unit(name) => Some(name.to_string()),
+        Kind::Requires(what) => Some(required::unit_of(what)),
+        _ => None,
     }
 }

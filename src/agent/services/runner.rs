@@ -1,17 +1,21 @@
 //! The processes of one service: at most one operation, the lease holders of its endpoints, and those that were killed.
 
-use rustix::event::PollFd;
+use std::os::fd::OwnedFd;
 
 use heapless::Vec;
+use rustix::event::PollFd;
 use rustix::io::Errno;
 use rustix::process::Pid;
 
 use super::child::{Child, Killed};
+use super::deadline::Deadline;
 use crate::base::limits::RESOURCES_MAX;
 use crate::base::service::{Fault, Operation, Outcome};
 use crate::base::{CRC32C, ServiceId};
 use crate::cluster::event::Op;
+use crate::config::service::{Kind, Resources};
 use crate::drv::os::program;
+use crate::resource::port;
 use crate::resource::task::{Memory, TEXT_BYTES_MAX, Task, ToLeaseHolder};
 
 /// Killed probes and checks that may hang at a time. Further ones time out without a process.
@@ -25,14 +29,20 @@ pub struct Job {
     pub op: Op,
     pub resource: usize,
     pub operation: Operation,
-    pub asked_ms: u64,
-    pub deadline_ms: u64,
+    /// See `Resource::monitor_link`.
+    pub monitors_link: bool,
+    pub deadline: Deadline,
 }
 
 /// The processes of one service.
 #[derive(Default)]
 pub struct Runner {
     pub service: ServiceId,
+    /// See `Supervised`.
+    pub is_starting: bool,
+    pub is_forgotten: bool,
+    /// By resource: the socket that keeps a port from other users.
+    ports: [Option<OwnedFd>; RESOURCES_MAX],
     /// By resource: the findings of its operations.
     pub memories: [Memory; RESOURCES_MAX],
     job: Option<Job>,
@@ -55,6 +65,21 @@ impl Runner {
         Runner { service, ..Runner::default() }
     }
 
+    /// Forgets the resources, which are stopped. Others take their places.
+    pub fn clear(&mut self) {
+        self.abandon();
+        (self.memories, self.ports) = Default::default();
+    }
+
+    /// Binds the ports that are not bound yet. A probe reports one that is taken.
+    pub fn reserve_ports(&mut self, resources: &Resources) {
+        for (socket, resource) in self.ports.iter_mut().zip(resources.iter()) {
+            if let (None, Kind::Port(number)) = (&socket, resource.kind) {
+                *socket = port::reserve(number).ok();
+            }
+        }
+    }
+
     /// Takes a job, in place of a probe or a check.
     pub fn submit(&mut self, job: Job) {
         self.abandon();
@@ -62,6 +87,7 @@ impl Runner {
             // A lease holder would bring its endpoint back.
             self.kill(job);
         }
+        self.memories[job.resource].disk_work = None;
         (self.job, self.begun, self.retry_ms) = (Some(job), None, None);
     }
 
@@ -113,8 +139,11 @@ impl Runner {
 
     /// The result of the job, once it has one. `log` receives its lines for the event log.
     pub fn collect(&mut self, now_ms: u64, log: &mut dyn FnMut(&[u8])) -> Option<(Op, Outcome)> {
-        let job = self.job?;
-        if self.lacks_a_process(job) && now_ms + POLL_MS_MAX < job.deadline_ms {
+        let job = self.job.as_mut()?;
+        job.deadline.advance(now_ms);
+        job.deadline.watch(&self.memories[job.resource], self.is_starting);
+        let job = *job;
+        if self.lacks_a_process(job) && now_ms + POLL_MS_MAX < job.deadline.at_ms() {
             if now_ms >= *self.retry_ms.get_or_insert(now_ms + POLL_MS_MAX) {
                 (self.begun, self.retry_ms) = (None, None);
             }
@@ -125,8 +154,10 @@ impl Runner {
         let reported =
             self.begun.unwrap_or(Ok(())).and_then(|()| child.map_or(Ok(None), |child| child.outcome(job.op, memory)));
         let outcome = match reported {
+            // The lease holder stays, and adds the address when the link returns.
+            Ok(Some(Outcome::Failed(Fault::NoLink))) if !job.monitors_link => Outcome::Done,
             Ok(Some(outcome)) => outcome,
-            Ok(None) if now_ms < job.deadline_ms => return None,
+            Ok(None) if now_ms < job.deadline.at_ms() => return None,
             Ok(None) => Outcome::Failed(Fault::TimedOut),
             Err(errno) => Outcome::Failed(Fault::Errno(errno.raw_os_error() as u8)),
         };
@@ -186,10 +217,10 @@ impl Runner {
         let poll_ms = match self.begun {
             _ if self.ready().is_some() => 0,
             Some(Err(_)) => self.retry_ms.map_or(0, |at_ms| at_ms.saturating_sub(now_ms)),
-            None => (now_ms.saturating_sub(job.asked_ms) / 2).min(POLL_MS_MAX),
+            None => (job.deadline.used_ms() / 2).min(POLL_MS_MAX),
             Some(Ok(())) => POLL_MS_MAX,
         };
-        Some(job.deadline_ms.min(now_ms + poll_ms))
+        Some(job.deadline.at_ms().min(now_ms + poll_ms))
     }
 
     /// True if the job may have a result.
@@ -210,7 +241,7 @@ mod tests {
             (Operation::Check, Errno::NOENT, 0),
             (Operation::Probe, Errno::AGAIN, 0),
         ] {
-            let job = Job { op: 1, resource: 0, operation, asked_ms: 0, deadline_ms: 1_000 };
+            let job = Job { op: 1, resource: 0, operation, monitors_link: true, deadline: Deadline::new(0, 1_000) };
             let (mut runner, mut now_ms, mut attempts) = (Runner::default(), 0, 0);
             runner.submit(job);
             let outcome = loop {

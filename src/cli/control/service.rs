@@ -66,6 +66,7 @@ enum Subcommand {
     Move(Move),
     Freeze(Freeze),
     Thaw(Thaw),
+    Forget(Forget),
 }
 
 impl ServiceCommandLine {
@@ -78,6 +79,7 @@ impl ServiceCommandLine {
             Subcommand::Move(command) => command.run(),
             Subcommand::Freeze(command) => command.run(),
             Subcommand::Thaw(command) => command.run(),
+            Subcommand::Forget(command) => command.run(),
         }
     }
 }
@@ -132,6 +134,12 @@ request!(Thaw, "thaw", "End a freeze.", {
     #[argh(positional)]
     service: String,
 }, |it| [Some("service"), Some("thaw"), Some(&*it.service)]);
+
+request!(Forget, "forget", "Take the script of a removed or changed service for stopped.", {
+    /// the service
+    #[argh(positional)]
+    service: String,
+}, |it| [Some("service"), Some("forget"), Some(&*it.service)]);
 
 request!(DrainCommand, "drain", "Move all services off a node and keep them off. This outlasts a reboot. Returns \
 when they have moved. Exit code 1: refused, or a service stays there; 7: timed out, but the request stands.", {

@@ -11,7 +11,7 @@ use crate::cluster::lockspaces::{LockspaceStatus, WaitingFor};
 use crate::cluster::policy::{flapping, outage, plan};
 use crate::cluster::requests::{Departure, RequestRefused};
 use crate::cluster::rules::{configs, incarnation, lease, proof, quorum};
-use crate::cluster::services::{Overview, ServiceRefused, glue as services};
+use crate::cluster::services::{Overview, ServiceRefused, Supervised, glue as services};
 use crate::cluster::status::{Status, snapshot};
 use crate::wire::{EvictionRequest, Message};
 
@@ -177,10 +177,9 @@ impl Node {
         self.services.busy_resource(service)
     }
 
-    /// The version of the configuration that defines the resources in `Action::Resource`. It only ever changes to that
-    /// of the active configuration.
-    pub fn supervised_version(&self) -> u32 {
-        self.services.supervised_version()
+    /// The services that this node supervises.
+    pub fn supervised(&self) -> impl Iterator<Item = Supervised<'_>> {
+        self.services.supervised()
     }
 
     /// True if this node holds no service, and if no service would wait for it after it has left.

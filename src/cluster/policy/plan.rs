@@ -37,6 +37,7 @@ pub fn next(cx: &Cx, state: &State, policy: &mut Policy, amended: bool, step: &m
     if !outdated {
         policy.election.end_split(step);
         let is_due = state.configs.staged().is_some()
+            && state.disks.are_usable()
             && policy.election.has_backed_off(cx)
             && !policy.outage.expects_more_losses(cx, state, &policy.detector, cx.now_ms);
         return if is_due { Next::Reconfigure } else { Next::Stay };

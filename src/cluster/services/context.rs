@@ -1,8 +1,9 @@
 //! The interface between the services and the rest of the core.
 
 use super::spec::ServiceSpec;
+use crate::base::limits::DATA_DISKS_MAX;
 use crate::base::service::Operation;
-use crate::base::{NodeId, NodeSet, ServiceId, View};
+use crate::base::{DiskSet, NodeId, NodeSet, ServiceId, View};
 use crate::cluster::event::Op;
 use crate::cluster::trace::ServiceEvent;
 use crate::config::Timing;
@@ -26,15 +27,17 @@ pub struct Context<'a> {
     pub quorate: bool,
     /// This node's gate is open.
     pub gate_open: bool,
-    /// All data disks answer.
-    pub disks_ok: bool,
-    /// Each data disk has answered a read of its keys that was issued at this time or later.
-    pub disks_read_ms: u64,
+    /// The data disks that do not answer.
+    pub lost_disks: DiskSet,
+    /// By data disk: it has answered a read of its keys that was issued at this time or later.
+    pub disks_read_ms: [u64; DATA_DISKS_MAX],
+    /// Some member reaches all data disks, so that a new view could be activated (rule S6).
+    pub may_amend: bool,
     /// No other node can have taken over this node's services (rule V5).
     pub leased: bool,
     /// The leases of all evicted nodes have expired, so they have withdrawn their addresses and ports.
     pub endpoints_free: bool,
-    /// Of this node and the members that are stuck or tainted, those without which the others would keep quorum.
+    /// Of this node and the members that are stuck or tainted, those that the others could fence and do without.
     pub resettable: NodeSet,
 }
 
@@ -42,6 +45,11 @@ impl Context<'_> {
     /// May resources be started? All nodes outside the view are fenced then, and this one is not known to be.
     pub(super) fn may_start(&self) -> bool {
         self.active && self.quorate
+    }
+
+    /// The first of the service's disks that does not answer.
+    pub(super) fn lost_disk(&self, spec: &ServiceSpec) -> Option<u8> {
+        self.lost_disks.intersection(spec.disks).first().map(|disk| disk as u8)
     }
 }
 

@@ -1,15 +1,15 @@
 //! Connects the planner with the supervisors: the exchange of reports, plans and requests under the current view.
 
 use super::context::{Context, Effects};
-use super::instance::Instance;
+use super::instance::{Instance, Supervised};
 use super::overview::{Overview, Reports};
 use super::planner::Planner;
 use super::spec::ServiceSpec;
-use super::supervisor::Supervisor;
+use super::supervisor::{self, Supervisor};
 use crate::base::directives::{Amendment, ServiceRequest, Verb};
 use crate::base::limits::NODES_MAX;
 use crate::base::service::{Outcome, Plan, State};
-use crate::base::{Directives, NodeId, ServiceId, View, ViewId};
+use crate::base::{Directives, NodeId, ResourceSet, ServiceId, View, ViewId};
 use crate::cluster::event::{Op, SelfFence, System};
 use crate::cluster::trace::ServiceEvent;
 use crate::wire::ServicesReport;
@@ -80,9 +80,14 @@ impl Services {
         self.planner.amended.filter(|_| self.view.as_ref().is_some_and(|followed| followed.id == view))
     }
 
-    /// The version of the configuration that defines the resources on this node.
-    pub fn supervised_version(&self) -> u32 {
-        self.supervisor.config_version
+    /// The services that this node supervises.
+    pub fn supervised(&self) -> impl Iterator<Item = Supervised<'_>> {
+        self.supervisor.instances.iter().map(Instance::supervised)
+    }
+
+    /// True if this node is the owner of any service.
+    pub fn owns_any(&self) -> bool {
+        self.supervisor.instances.iter().any(Instance::is_owned)
     }
 
     /// True if this node has ever followed a view with services.
@@ -108,6 +113,7 @@ impl Services {
     /// A stall does not end a taint, since a clock that has jumped looks the same.
     pub fn discount_stall(&mut self, ms: u64) {
         let supervisor = &mut self.supervisor;
+        supervisor.instances.iter_mut().for_each(|instance| instance.discount_stall(ms));
         let taints = supervisor.instances.iter_mut().map(|instance| &mut instance.fault_ms);
         taints.chain([&mut supervisor.outdated_fault_ms]).flatten().for_each(|fault_ms| *fault_ms += ms);
     }
@@ -122,7 +128,7 @@ impl Services {
         self.request = Some((request, now_ms + REQUEST_MS));
     }
 
-    /// Stops a service on this node, which has no quorum. The request is passed on when quorum returns.
+    /// Stops a service on this node, while no view could record that. The request is passed on when one can.
     pub fn stop_here(&mut self, service: ServiceId) {
         if let Some(instance) = self.supervisor.instance(service) {
             instance.stopped_here = true;
@@ -162,6 +168,9 @@ impl Services {
             if new.state != old.state && (new.state.holds() || old.state.holds()) {
                 effects.log(ServiceEvent::State(spec.id, from, new.state));
             }
+            if let Some(finding) = new.finding.filter(|it| it.confirmed && old.finding.is_none_or(|it| !it.confirmed)) {
+                effects.log(ServiceEvent::Found(spec.id, from, finding.resource));
+            }
         }
     }
 
@@ -174,6 +183,7 @@ impl Services {
             self.follow_view(cx, effects)?;
         }
         self.poll_request(cx, effects);
+        self.learn_from_reports(cx);
         // With other members, a new plan waits for their reports. A node that is alone makes at most a few in a row.
         for _ in 0..PLANS_MAX {
             self.supervisor.poll(&self.plan, self.system, cx, effects);
@@ -230,7 +240,8 @@ impl Services {
             Verb::ResetAfterFault if resets && instance.is_tainted() => {
                 return Err(SelfFence::DiskFault(request.service));
             }
-            Verb::Reset | Verb::Conflict | Verb::ResetAfterFault => {}
+            Verb::Pin if request.node == Some(cx.me) => instance.call_off_stop(cx, effects),
+            Verb::Reset | Verb::Conflict | Verb::ResetAfterFault | Verb::Pin => {}
             _ => instance.requested(request, cx, effects),
         }
         Ok(())
@@ -249,12 +260,32 @@ impl Services {
         }
     }
 
+    /// Takes from the members' reports what needs no agreement: that a service has run, and an operator's `forget`.
+    fn learn_from_reports(&mut self, cx: &Context<'_>) {
+        let overview = Overview { view: cx.view, specs: cx.specs, reports: &self.reports, plan: self.plan };
+        self.request.take_if(|(own, _)| own.verb == Verb::Forget && overview.outdated(own.service).is_empty());
+        for instance in &mut self.supervisor.instances {
+            match cx.specs.iter().position(|spec| spec.is_unchanged(&instance.spec)) {
+                Some(service) => {
+                    instance.is_forgotten = false;
+                    if !instance.untried.is_empty() && overview.has_run(service) {
+                        instance.untried = ResourceSet::EMPTY;
+                    }
+                }
+                None => instance.is_forgotten |= overview.is_requested(Verb::Forget, instance.spec.id),
+            }
+        }
+    }
+
     fn update_report(&mut self, cx: &Context<'_>) {
-        let report_on = |index| cx.specs.get(index).map(|spec| self.supervisor.report(spec)).unwrap_or_default();
+        let report_on =
+            |index| cx.specs.get(index).map(|spec| self.supervisor.report(spec, self.system, cx)).unwrap_or_default();
         let (services, request) = (core::array::from_fn(report_on), self.pending());
+        let outdated = self.supervisor.outdated(cx).map(|instance| (instance.spec.id, instance.state()));
+        let outdated = outdated.max_by_key(|(_, state)| *state == State::Stuck);
         let stored = &mut self.reports[cx.me.index()];
         let version = stored.as_ref().map_or(0, |old| old.version);
-        let report = ServicesReport { view: cx.view.id, version, plan: self.plan, services, request };
+        let report = ServicesReport { view: cx.view.id, version, plan: self.plan, services, outdated, request };
         if *stored != Some(report) {
             *stored = Some(ServicesReport { version: version + 1, ..report });
             (self.send_ms, self.sent) = (0, 0);
@@ -267,10 +298,10 @@ impl Services {
         let overview = Overview { view: cx.view, specs: cx.specs, reports: &self.reports, plan: self.plan };
         for instance in &mut self.supervisor.instances {
             let urgent = overview.index(instance.spec.id).is_some_and(|service| overview.needs_a_place(service));
-            instance.drive(self.supervisor.obstacle, urgent, cx, effects);
+            instance.drive(supervisor::obstacle(instance, self.system, cx), urgent, cx, effects);
         }
         self.update_report(cx);
-        if cx.now_ms < self.send_ms || cx.specs.is_empty() {
+        if cx.now_ms < self.send_ms {
             return None;
         }
         self.sent = REPEATS.min(self.sent + 1);

@@ -11,6 +11,7 @@ use crate::cluster::state::State;
 use crate::cluster::state::disks::DataDisk;
 use crate::cluster::step::Step;
 use crate::cluster::trace::{ServiceEvent, Trace};
+use crate::disk::NodeFlags;
 use crate::wire::{Message, ServicesReport};
 
 /// Without quorum, the lease ends this many disk intervals after a READ KEYS was issued that listed the node's key.
@@ -38,7 +39,12 @@ fn context<'a>(cx: &'a Cx, state: &'a State, services: &Services) -> Option<Cont
     }
     let view = state.member.joined(cx).filter(|view| view.config == cx.config)?;
     let candidates = overview(cx, services).map_or(NodeSet::EMPTY, |overview| overview.reset_candidates());
-    let can_spare = |node: &NodeId| quorum::votes_without(cx, state, view, NodeSet::of(*node)) >= cx.quorum();
+    let with_disks = with_all_disks(cx, state, view);
+    let can_spare = |node: &NodeId| {
+        let node = NodeSet::of(*node);
+        quorum::votes_without(cx, state, view, node) >= cx.quorum() && !with_disks.is_subset(node)
+    };
+    let read_ms = |index| state.disks.get(index).map_or(u64::MAX, |disk: &DataDisk| disk.own_key_ms().unwrap_or(0));
     Some(Context {
         now_ms: cx.now_ms,
         me: cx.me(),
@@ -48,12 +54,20 @@ fn context<'a>(cx: &'a Cx, state: &'a State, services: &Services) -> Option<Cont
         active: state.member.is_active(),
         quorate: quorum::is_quorate(cx, state),
         gate_open: state.member.gate_is_open(),
-        disks_ok: state.disks.are_usable(),
-        disks_read_ms: state.disks.iter().map(|disk| disk.own_key_ms().unwrap_or(0)).min().unwrap_or(u64::MAX),
+        lost_disks: state.disks.iter().filter(|disk| !disk.is_usable()).map(|disk| disk.index().into()).collect(),
+        disks_read_ms: core::array::from_fn(read_ms),
+        may_amend: !with_disks.is_empty(),
         leased: cx.now_ms < lease_ms(cx, state),
         endpoints_free: cx.now_ms >= takeover_ms(cx, state),
         resettable: candidates.union(NodeSet::of(cx.me())).iter().filter(can_spare).collect(),
     })
+}
+
+/// The members that reach all data disks.
+fn with_all_disks(cx: &Cx, state: &State, view: &View) -> NodeSet {
+    let others = view.members.intersection(state.peers.alive()).iter();
+    let others = others.filter(|node| state.peers.of(*node).flags().contains(NodeFlags::DATA_OK));
+    others.chain(state.disks.are_usable().then_some(cx.me())).collect()
 }
 
 /// Advances plans and services. The error is a reset that a view has ordered.
@@ -133,30 +147,41 @@ pub fn are_stopped(cx: &Cx, state: &State, services: &Services) -> bool {
     !(services.holds_any() || (recorded && quorum::is_quorate(cx, state) && !cx.settings.services.is_empty()))
 }
 
-/// The request as it would be carried out. Without quorum only `Stop` is accepted.
+/// Why no view could carry out a request now.
+fn impediment(cx: &Cx, state: &State) -> Option<ServiceRefused> {
+    let Some(view) = state.member.joined(cx).filter(|_| quorum::is_quorate(cx, state)) else {
+        return Some(ServiceRefused::NoQuorum);
+    };
+    let lost = state.disks.iter().find(|disk| !disk.is_usable());
+    lost.filter(|_| with_all_disks(cx, state, view).is_empty()).map(|disk| ServiceRefused::NoDisk(disk.index()))
+}
+
+/// The request as it would be carried out. Only `Stop` and `Forget` need no view.
 pub fn may_request(
     cx: &Cx,
     state: &State,
     services: &Services,
     request: ServiceRequest,
 ) -> Result<ServiceRequest, ServiceRefused> {
-    if cx.settings.services.is_empty() {
+    if cx.settings.services.is_empty() && !services.is_in_use() {
         return Err(ServiceRefused::Unknown);
     }
     let overview = overview(cx, services).ok_or(ServiceRefused::NoQuorum)?;
-    match (quorum::is_quorate(cx, state), request.verb) {
-        (false, Verb::Stop) => overview.index(request.service).map(|_| request).ok_or(ServiceRefused::Unknown),
-        (false, _) => Err(ServiceRefused::NoQuorum),
-        (true, _) if services.pending().is_some() => Err(ServiceRefused::Pending),
-        (true, _) => overview.check(request),
+    match (impediment(cx, state), request.verb) {
+        (Some(_), Verb::Stop) => overview.index(request.service).map(|_| request).ok_or(ServiceRefused::Unknown),
+        (Some(why), verb) if verb != Verb::Forget => Err(why),
+        _ if services.pending().is_some() => Err(ServiceRefused::Pending),
+        _ => overview.check(request),
     }
 }
 
 /// Takes an operator's request, unless `may_request` refuses it.
 pub fn request(cx: &Cx, state: &State, services: &mut Services, request: ServiceRequest) {
     match may_request(cx, state, services, request) {
-        Ok(request) if quorum::is_quorate(cx, state) => services.request(request, cx.now_ms),
-        Ok(request) => services.stop_here(request.service),
+        Ok(ServiceRequest { verb: Verb::Stop, service, .. }) if impediment(cx, state).is_some() => {
+            services.stop_here(service);
+        }
+        Ok(request) => services.request(request, cx.now_ms),
         Err(_) => {}
     }
 }

@@ -8,19 +8,24 @@
 //! ```
 
 use super::context::{Context, Effects};
-use super::spec::ServiceSpec;
+use super::probes::Probes;
+use super::spec::{Role, ServiceSpec};
+use crate::base::ResourceSet;
 use crate::base::directives::{ServiceRequest, Verb};
 use crate::base::limits::RESOURCES_MAX;
-use crate::base::service::{Failure, Fault, Obstacle, OnStuck, Operation, Outcome, ServiceReport, State};
+use crate::base::service::{
+    Failure, Fault, Finding, Obstacle, OnStuck, Operation, Outcome, Record, STANDSTILL_MS, ServiceReport, State,
+};
 use crate::cluster::event::Op;
 use crate::cluster::trace::ServiceEvent;
 
-/// Time between two probes of a service that this node does not own.
-const PROBE_MS: u64 = 30_000;
-/// Interval between probes while a placement may depend on the result.
-const URGENT_PROBE_MS: u64 = 2_000;
 /// Pause before a failed stop is repeated.
 const STOP_RETRY_MS: u64 = 1_000;
+/// The same while a view may call the stop off. The second attempt begins with SIGKILL.
+const PIN_WAIT_MS: u64 = 5_000;
+/// The agent has ended an operation this long after its time limit, unless it makes progress.
+const OVERDUE_MS: u64 = 2_000;
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 /// Pause after this node has given a service up. It doubles each time, up to 320 s.
 const PAUSE_MS: u32 = 5_000;
 const DOUBLINGS_MAX: u8 = 6;
@@ -32,6 +37,8 @@ pub(super) enum Duty {
     Run,
     /// Start nothing. Checks continue, and so does a stop that has begun.
     Keep,
+    /// Another node runs it. Stop a stray copy, but only once.
+    StandBy,
     /// Stop it.
     Stop,
     /// Begin no operation at all.
@@ -46,18 +53,22 @@ struct InFlight {
     operation: Operation,
     /// A failure would be due to an outage that the service cannot be blamed for.
     excused: bool,
+    /// The same for a timeout only.
+    may_block: bool,
+    /// When it is past its time limit; `None` once it is.
+    overdue_ms: Option<u64>,
     outcome: Option<Outcome>,
 }
 
-/// The probes of a service. One round tries all resources in turn.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-struct Probes {
-    /// End of the last round. `None` if the state is unknown until the next one has ended.
-    ended_ms: Option<u64>,
-    /// The next resource of this round.
-    next: u8,
-    /// The first failure of this round.
-    failure: Option<Failure>,
+/// What the agent has to know about a service on this node.
+#[derive(Debug, Clone, Copy)]
+pub struct Supervised<'a> {
+    /// The definition of its resources in `Action::Resource`. It only ever changes to that of the active configuration.
+    pub spec: &'a ServiceSpec,
+    /// A start that is in flight is still wanted.
+    pub is_starting: bool,
+    /// An operator has said that a script which cannot prove its stop is to be believed.
+    pub is_forgotten: bool,
 }
 
 /// The failures of a service on this node.
@@ -89,42 +100,56 @@ pub(super) struct Instance {
     pub was_here: bool,
     /// The last sign of a disk fault under this service, for as long as it taints this node (rule V7).
     pub fault_ms: Option<u64>,
+    /// The resources that it has gained by a new configuration, for as long as an outdated service may hold them.
+    pub gained: ResourceSet,
+    /// The resources that have passed no check on any member under this definition.
+    pub untried: ResourceSet,
+    /// See `Supervised::is_forgotten`.
+    pub is_forgotten: bool,
+    /// See `ServiceReport::was_well`.
+    was_well: bool,
+    /// A stray copy was stopped beside the owner. What the script finds may be the daemon of another service.
+    has_swept: bool,
     /// When the last stop of a resource has succeeded.
     stopped_ms: u64,
     duty: Duty,
     /// Never `Unknown`.
     state: State,
     since_ms: u64,
-    /// The resources below this index may be active.
-    held: u8,
-    /// The resources below this index are started.
-    started: u8,
+    /// The resources that may be active.
+    held: ResourceSet,
+    /// The resources that are started.
+    started: ResourceSet,
     /// The stop is part of a restart, and ends with this resource.
     restart_from: Option<u8>,
     in_flight: Option<InFlight>,
     /// When each resource is due for its next check, or for another attempt to stop it.
     due_ms: [u64; RESOURCES_MAX],
     probes: Probes,
-    /// The failure of the last round of probes, or of a check that found the link down.
+    /// The failure of the last round of probes, or of a check that found something missing on this node.
     unfit: Option<Failure>,
     history: History,
     on_stuck: OnStuck,
 }
 
 impl Instance {
-    /// `fault_ms`: the taint that it inherits.
-    pub fn new(spec: &ServiceSpec, fault_ms: Option<u64>) -> Instance {
+    pub fn new(spec: &ServiceSpec) -> Instance {
         Instance {
             spec: spec.clone(),
             stopped_here: false,
             was_here: false,
-            fault_ms: fault_ms.filter(|_| spec.may_write()),
+            fault_ms: None,
+            gained: spec.all(),
+            untried: spec.all(),
+            is_forgotten: false,
+            was_well: false,
+            has_swept: false,
             stopped_ms: 0,
             duty: Duty::Keep,
             state: State::Stopped,
             since_ms: 0,
-            held: 0,
-            started: 0,
+            held: ResourceSet::EMPTY,
+            started: ResourceSet::EMPTY,
             restart_from: None,
             in_flight: None,
             due_ms: [0; RESOURCES_MAX],
@@ -135,14 +160,34 @@ impl Instance {
         }
     }
 
+    /// Takes a definition with other resources. This one must hold none.
+    pub fn redefine(&mut self, spec: &ServiceSpec) {
+        let own = self.spec.all().without(self.gained);
+        let gained = spec.those(|new| own.iter().all(|index| self.spec.resources[index].digest != new.digest));
+        *self = Instance { gained, was_here: self.was_here, stopped_here: self.stopped_here, ..Instance::new(spec) };
+    }
+
     pub fn state(&self) -> State {
         self.state
     }
 
-    /// The report on this service. `node_obstacle`: why this node can run no service at all. It does not probe then.
-    pub fn report(&self, node_obstacle: Option<Obstacle>) -> ServiceReport {
+    pub fn supervised(&self) -> Supervised<'_> {
+        Supervised { spec: &self.spec, is_starting: self.state == State::Starting, is_forgotten: self.is_forgotten }
+    }
+
+    fn finding(&self) -> Option<Finding> {
+        self.probes.finding(&self.spec)
+    }
+
+    /// Does it hold more than a stray copy?
+    pub fn is_owned(&self) -> bool {
+        self.state.holds() && self.finding().is_none_or(|finding| finding.exclusive)
+    }
+
+    /// The report on this service. `node_obstacle`: why this node can neither run it nor probe it.
+    pub fn report(&self, node_obstacle: Option<Obstacle>, now_ms: u64) -> ServiceReport {
         let failed = self.history.pause.map(|(failure, _)| failure).or(self.unfit).map(Obstacle::Failed);
-        let probing = self.state == State::Stopped && self.probes.ended_ms.is_none() && node_obstacle.is_none();
+        let probing = self.state == State::Stopped && !self.probes.have_result() && node_obstacle.is_none();
         ServiceReport {
             state: if probing { State::Unknown } else { self.state },
             busy: self.is_busy(),
@@ -152,6 +197,14 @@ impl Instance {
             on_stuck: self.on_stuck,
             tainted: self.is_tainted(),
             was_here: self.was_here,
+            was_well: self.was_well,
+            overdue: self.in_flight.filter(|it| it.overdue_ms.is_none()).map(|in_flight| in_flight.resource),
+            finding: self.finding(),
+            record: match self.state {
+                _ if !self.untried.is_empty() => Record::Untried,
+                State::Running if now_ms - self.since_ms >= DAY_MS => Record::RunsForADay,
+                _ => Record::HasRun,
+            },
         }
     }
 
@@ -164,13 +217,10 @@ impl Instance {
         self.in_flight.is_some_and(|in_flight| !in_flight.operation.only_reads())
     }
 
-    fn count(&self) -> u8 {
-        self.spec.resources.len() as u8
-    }
-
     fn enter(&mut self, state: State, cx: &Context<'_>, effects: &mut dyn Effects) {
         if self.state != state {
             (self.state, self.since_ms) = (state, cx.now_ms);
+            self.was_well &= matches!(state, State::Stopping | State::Stuck);
             // A probe or a check would describe the state before.
             self.in_flight.take_if(|in_flight| in_flight.operation.only_reads());
             effects.log(ServiceEvent::State(self.spec.id, cx.me, state));
@@ -181,8 +231,30 @@ impl Instance {
     fn stop(&mut self, restart_from: Option<u8>, cx: &Context<'_>, effects: &mut dyn Effects) {
         self.restart_from = restart_from;
         if matches!(self.state, State::Found | State::Starting | State::Running) {
+            if self.finding().is_some_and(|finding| finding.exclusive) {
+                // Its users may be daemons that no probe finds.
+                self.held = self.spec.all().without(self.spec.requirements());
+            }
             self.due_ms = [0; RESOURCES_MAX];
             self.enter(State::Stopping, cx, effects);
+        }
+    }
+
+    /// Calls off a stop that has failed. What was only found stays so, since the service may have an owner.
+    pub fn call_off_stop(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) {
+        match self.finding() {
+            _ if self.state != State::Stuck => {}
+            Some(_) if self.is_busy() => {}
+            Some(_) => self.enter(State::Found, cx, effects),
+            None => self.enter(State::Starting, cx, effects),
+        }
+    }
+
+    /// Rule S4: an operation is not to blame for a time in which the machine stood still.
+    pub fn discount_stall(&mut self, ms: u64) {
+        if let Some(in_flight) = &mut self.in_flight {
+            in_flight.excused |= ms >= STANDSTILL_MS;
+            in_flight.overdue_ms = in_flight.overdue_ms.map(|at_ms| at_ms + ms);
         }
     }
 
@@ -190,6 +262,11 @@ impl Instance {
 
     pub fn is_tainted(&self) -> bool {
         self.fault_ms.is_some()
+    }
+
+    /// Takes over the taint of an outdated service, whose disks may now be its own.
+    pub fn inherit_taint(&mut self, fault_ms: Option<u64>) {
+        self.fault_ms = self.fault_ms.max(fault_ms.filter(|_| self.spec.may_write()));
     }
 
     fn taint(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) {
@@ -201,8 +278,8 @@ impl Instance {
     /// The end of a stop that is not reported yet. An unmount also succeeds if its writes have failed, and the path
     /// may have gone only a moment ago. So the disks have to answer first, or to fail.
     pub fn unconfirmed_stop_ms(&self) -> Option<u64> {
-        let has_stopped = self.state == State::Stopping && self.held == 0 && self.restart_from.is_none();
-        (has_stopped && self.spec.may_write() && !self.is_tainted()).then_some(self.stopped_ms)
+        let has_stopped = self.state == State::Stopping && self.held.is_empty() && self.restart_from.is_none();
+        (has_stopped && self.is_owned() && self.spec.may_write() && !self.is_tainted()).then_some(self.stopped_ms)
     }
 
     // ---- requests and duties ----------------------------------------------------------------------------------------
@@ -213,17 +290,18 @@ impl Instance {
         self.stopped_here &= request.verb != Verb::Stop;
         if matches!(request.verb, Verb::Start | Verb::Move | Verb::Restart | Verb::Thaw) {
             // The operator may have repaired something, or started it by hand: forget the failures, and probe again.
-            (self.history, self.probes) = Default::default();
+            (self.history, self.has_swept) = Default::default();
+            self.probes.restart();
             self.in_flight.take_if(|in_flight| in_flight.operation.only_reads());
         }
         self.leave_to_operator(request.force);
         match request.verb {
             Verb::Stop => self.stop(None, cx, effects),
-            Verb::Restart if self.state.holds() => self.stop(Some(0), cx, effects),
-            // The operator calls off a stop that does not end.
+            Verb::Restart if self.state.holds() => self.stop(self.finding().is_none().then_some(0), cx, effects),
             Verb::Start if self.state == State::Stuck => {
-                self.started = 0;
-                self.enter(State::Starting, cx, effects);
+                // The operator may have stopped earlier resources by hand.
+                self.started = ResourceSet::EMPTY;
+                self.call_off_stop(cx, effects);
             }
             _ => {}
         }
@@ -231,7 +309,7 @@ impl Instance {
 
     /// Rule V3: an operator has caused the next stop, and decides whether it may reset the node.
     pub fn leave_to_operator(&mut self, force: bool) {
-        if self.state.holds() {
+        if self.is_owned() || (force && self.state == State::Stuck) {
             self.on_stuck = if force { OnStuck::Reset } else { OnStuck::Ask };
         }
     }
@@ -239,7 +317,7 @@ impl Instance {
     /// Advances the state by the result of the last operation, and by the duty.
     pub fn poll(&mut self, duty: Duty, node_obstacle: Option<Obstacle>, cx: &Context<'_>, effects: &mut dyn Effects) {
         self.duty = duty;
-        if !cx.disks_ok && (self.state.holds() || self.is_tainted()) {
+        if cx.lost_disk(&self.spec).is_some() && (self.is_owned() || self.is_tainted()) {
             self.taint(cx, effects);
         }
         self.fault_ms.take_if(|fault_ms| cx.now_ms >= *fault_ms + self.spec.taint_ms(&cx.timing));
@@ -248,10 +326,20 @@ impl Instance {
         if matches!(self.state, State::Stopped | State::Found) {
             self.history.pause.take_if(|(_, end_ms)| cx.now_ms >= *end_ms);
         }
+        let report = self.report(node_obstacle, cx.now_ms);
+        let (is_fit, is_certain) = (report.obstacle.is_none(), report.is_certain());
         match (duty, self.state) {
-            (Duty::Stop, _) => self.stop(None, cx, effects),
-            (Duty::Run, State::Stopped | State::Found) if self.report(node_obstacle).obstacle.is_none() => {
-                (self.started, self.was_here) = (0, false);
+            (Duty::Stop, _) if is_certain => {
+                self.was_well |= self.state == State::Running && is_fit;
+                self.stop(None, cx, effects);
+            }
+            (Duty::StandBy, State::Found) if is_certain && !self.is_owned() && !self.has_swept => {
+                self.has_swept = true;
+                self.stop(None, cx, effects);
+            }
+            (Duty::StandBy, State::Stuck) if !self.is_owned() => self.call_off_stop(cx, effects),
+            (Duty::Run, State::Stopped | State::Found) if is_fit && self.finding().is_none_or(|it| it.in_order) => {
+                (self.started, self.probes, self.was_here) = Default::default();
                 self.enter(State::Starting, cx, effects);
             }
             (Duty::Run, State::Running) => {
@@ -270,15 +358,20 @@ impl Instance {
 
     /// Ends a start or a stop that has no resource left.
     fn complete(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) {
+        let is_down_to = |first: u8| self.held.last() < Some(first.into());
+        let is_confirmed = |stopped_ms| self.spec.disks.iter().all(|disk| stopped_ms <= cx.disks_read_ms[disk]);
         match self.state {
             _ if self.is_busy() => {}
-            State::Starting if self.started == self.count() => self.enter(State::Running, cx, effects),
-            State::Stopping if self.restart_from == Some(self.held) => self.enter(State::Starting, cx, effects),
-            State::Stopping if self.held == 0 && self.unconfirmed_stop_ms().is_none_or(|ms| ms <= cx.disks_read_ms) => {
+            State::Starting if self.started == self.spec.all() => self.enter(State::Running, cx, effects),
+            State::Stopping if self.restart_from.is_some_and(is_down_to) => self.enter(State::Starting, cx, effects),
+            State::Stopping if self.held.is_empty() && self.unconfirmed_stop_ms().is_none_or(is_confirmed) => {
                 // The pause begins only now. Otherwise a slow stop would use it up, and the service would never move.
                 let end_ms = cx.now_ms + u64::from(self.history.pause_ms());
                 self.history.pause = self.history.pause.map(|(failure, _)| (failure, end_ms));
-                self.probes = Probes { ended_ms: Some(cx.now_ms), ..Probes::default() };
+                if !self.is_owned() {
+                    self.history.last = None;
+                }
+                self.probes = Probes::after_stop(cx.now_ms);
                 self.on_stuck = OnStuck::ResetOnce;
                 self.enter(State::Stopped, cx, effects);
             }
@@ -299,36 +392,45 @@ impl Instance {
         if self.in_flight.is_some() || self.duty == Duty::Freeze {
             return;
         }
-        let is_due = |resource: &u8| cx.now_ms >= self.due_ms[usize::from(*resource)];
-        let (operation, resource) = match self.state {
+        let is_due = |index: &usize| cx.now_ms >= self.due_ms[*index];
+        let (operation, index) = match self.state {
             State::Unknown | State::Stopped | State::Found => {
-                let every_ms = if urgent { URGENT_PROBE_MS } else { PROBE_MS };
-                let due = self.probes.ended_ms.is_none_or(|ended_ms| cx.now_ms - ended_ms >= every_ms);
-                (Operation::Probe, (due && node_obstacle.is_none()).then_some(self.probes.next))
+                (Operation::Probe, self.probes.due(urgent, cx.now_ms).filter(|_| node_obstacle.is_none()))
             }
             State::Starting => {
-                let waits = self.spec.resources[usize::from(self.started)].endpoint && !cx.endpoints_free;
-                (Operation::Start, (self.duty == Duty::Run && cx.disks_ok && !waits).then_some(self.started))
+                let waits = |index: &usize| self.spec.resources[*index].role == Role::Endpoint && !cx.endpoints_free;
+                let may_start = self.duty == Duty::Run && cx.lost_disk(&self.spec).is_none();
+                (Operation::Start, self.spec.all().without(self.started).first().filter(|it| may_start && !waits(it)))
             }
             State::Running => {
-                let first = (0..self.count()).min_by_key(|resource| self.due_ms[usize::from(*resource)]);
-                (Operation::Check, first.filter(is_due).filter(|_| !is_excused(Operation::Check, cx)))
+                let first = self.started.iter().min_by_key(|index| self.due_ms[*index]);
+                (Operation::Check, first.filter(is_due).filter(|_| !is_excused(Operation::Check, &self.spec, cx)))
             }
-            State::Stopping | State::Stuck => (Operation::Stop, self.held.checked_sub(1).filter(is_due)),
+            State::Stopping | State::Stuck => (Operation::Stop, self.held.last().filter(is_due)),
         };
-        let Some(resource) = resource else { return };
-        let spec = self.spec.resources[usize::from(resource)];
+        if let Some(index) = index {
+            self.begin(operation, index, cx, effects);
+        }
+    }
+
+    fn begin(&mut self, operation: Operation, index: usize, cx: &Context<'_>, effects: &mut dyn Effects) {
+        let (spec, resource) = (self.spec.resources[index], index as u8);
         let timeout_ms = match operation {
             Operation::Probe | Operation::Check => spec.check_timeout_ms,
             Operation::Start => spec.start_ms,
             Operation::Stop => spec.stop_ms,
         };
-        if operation == Operation::Start {
+        if !operation.only_reads() && spec.role != Role::Requirement {
             // Even a start that fails may leave the resource active.
-            self.held = self.held.max(resource + 1);
+            self.held.set(index, true);
+            self.started.set(index, false);
+            // Rule S10: they are checked again before the next start. A daemon may have died because its mount went.
+            self.started = self.started.without(self.spec.requirements());
         }
         let op = effects.begin(self.spec.id, resource, operation, timeout_ms);
-        self.in_flight = Some(InFlight { op, resource, operation, excused: false, outcome: None });
+        let overdue_ms = Some(cx.now_ms + u64::from(timeout_ms) + OVERDUE_MS);
+        self.in_flight =
+            Some(InFlight { op, resource, operation, excused: false, may_block: false, overdue_ms, outcome: None });
     }
 
     /// Records the result of an operation, if it is this service's.
@@ -340,11 +442,20 @@ impl Instance {
 
     fn take_outcome(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) {
         let Some(in_flight) = &mut self.in_flight else { return };
-        in_flight.excused |= is_excused(in_flight.operation, cx);
-        let InFlight { resource, operation, excused, outcome: Some(outcome), .. } = *in_flight else { return };
+        in_flight.excused |= is_excused(in_flight.operation, &self.spec, cx);
+        // A cluster file system blocks its users until the view is active.
+        in_flight.may_block |= !cx.may_start() && !self.spec.requirements().is_empty();
+        let is_at_work = in_flight.outcome.is_none() && !in_flight.operation.only_reads();
+        if in_flight.overdue_ms.take_if(|at_ms| is_at_work && cx.now_ms >= *at_ms).is_some() {
+            effects.log(ServiceEvent::Overdue(self.spec.id, in_flight.resource));
+        }
+        let InFlight { resource, operation, excused, may_block, outcome: Some(outcome), .. } = *in_flight else {
+            return;
+        };
+        let excused = excused || (may_block && outcome == Outcome::Failed(Fault::TimedOut));
         self.in_flight = None;
         let failure = match outcome {
-            Outcome::Done | Outcome::DoneAfterIoError | Outcome::Found => None,
+            Outcome::Done | Outcome::DoneAfterIoError | Outcome::Found | Outcome::FoundExclusive => None,
             Outcome::Failed(fault) => Some(Failure { resource, operation, fault }),
         };
         if operation != Operation::Probe && outcome.is_io_error() {
@@ -353,55 +464,57 @@ impl Instance {
         let index = usize::from(resource);
         self.due_ms[index] = match self.state {
             State::Starting | State::Running => cx.now_ms + u64::from(self.spec.resources[index].check_ms),
-            _ if operation == Operation::Stop && failure.is_some() => cx.now_ms + STOP_RETRY_MS,
+            _ if operation == Operation::Stop && failure.is_some() => {
+                cx.now_ms + if self.was_well && self.state != State::Stuck { PIN_WAIT_MS } else { STOP_RETRY_MS }
+            }
             _ => 0,
         };
         match (operation, failure) {
-            (Operation::Probe, _) => self.probed(outcome == Outcome::Found, failure, cx, effects),
-            (Operation::Start, None) => self.started = resource + 1,
-            (Operation::Check, None) => _ = self.unfit.take_if(|unfit| unfit.resource == resource),
+            (Operation::Probe, Some(_)) if excused => {}
+            (Operation::Probe, _) => self.probed(outcome, cx, effects),
+            (Operation::Start, None) => self.started.set(index, true),
+            (Operation::Check, None) => {
+                self.untried.set(index, false);
+                self.unfit.take_if(|unfit| unfit.resource == resource);
+                self.history.last.take_if(|last| last.resource == resource && last.fault.is_of_upgrade());
+            }
             (Operation::Stop, None) => {
-                (self.held, self.started, self.stopped_ms) = (resource, self.started.min(resource), cx.now_ms);
+                self.held.set(index, false);
+                self.stopped_ms = cx.now_ms;
                 if self.state == State::Stuck {
                     self.enter(State::Stopping, cx, effects);
                 }
             }
             (Operation::Check, Some(_)) if excused || self.duty == Duty::Freeze => {}
             // With several addresses, the first one without a link stands for all.
-            (Operation::Check, Some(Failure { fault: Fault::NoLink, .. })) if self.unfit.is_some() => {}
+            (Operation::Check, Some(Failure { fault: Fault::NoLink | Fault::Inactive, .. }))
+                if self.unfit.is_some() => {}
             (_, Some(failure)) => self.failed(failure, excused, cx, effects),
         }
     }
 
-    fn probed(&mut self, found: bool, failure: Option<Failure>, cx: &Context<'_>, effects: &mut dyn Effects) {
-        self.probes.failure = self.probes.failure.or(failure);
-        self.probes.next += 1;
-        // A start elsewhere may be waiting for this round, so it ends with its first timeout.
-        let hangs = failure.is_some_and(|failure| failure.fault == Fault::TimedOut);
-        if !found && !hangs && self.probes.next < self.count() {
-            return;
+    fn probed(&mut self, outcome: Outcome, cx: &Context<'_>, effects: &mut dyn Effects) {
+        let was_confirmed = self.finding().is_some_and(|finding| finding.confirmed);
+        if let Some(unfit) = self.probes.record(outcome, &self.spec, cx.now_ms) {
+            if let Some(failure) = unfit.filter(|_| self.unfit != unfit) {
+                effects.log(ServiceEvent::Failed(self.spec.id, cx.me, failure));
+            }
+            self.unfit = unfit;
         }
-        if let Some(failure) = self.probes.failure.filter(|failure| self.unfit != Some(*failure)) {
-            effects.log(ServiceEvent::Failed(self.spec.id, cx.me, failure));
-        }
-        self.unfit = self.probes.failure;
-        self.probes = Probes { ended_ms: Some(cx.now_ms), ..Probes::default() };
-        if found {
-            self.held = self.count();
-            self.enter(State::Found, cx, effects);
-        } else if self.unfit.is_none() {
-            // A probe that has failed does not show that a resource which was found is gone.
-            self.held = 0;
-            self.enter(State::Stopped, cx, effects);
+        self.held = self.probes.found();
+        self.enter(if self.held.is_empty() { State::Stopped } else { State::Found }, cx, effects);
+        if let Some(finding) = self.finding().filter(|finding| finding.confirmed && !was_confirmed) {
+            effects.log(ServiceEvent::Found(self.spec.id, cx.me, finding.resource));
         }
     }
 
     /// Handles a failed start, check or stop.
     fn failed(&mut self, failure: Failure, excused: bool, cx: &Context<'_>, effects: &mut dyn Effects) {
-        let repeated = self.state == State::Stuck && self.history.last == Some(failure);
-        if !repeated {
+        let lasts = self.state == State::Stuck || failure.fault == Fault::Upgrading;
+        if !(lasts && self.history.last == Some(failure)) {
             effects.log(ServiceEvent::Failed(self.spec.id, cx.me, failure));
         }
+        let is_required = self.spec.requirements().contains(failure.resource.into());
         let history = &mut self.history;
         history.last = Some(failure);
         if cx.now_ms >= history.window_end_ms {
@@ -413,8 +526,23 @@ impl Instance {
             Operation::Start if excused && self.state == State::Starting => {
                 self.stop(Some(failure.resource), cx, effects)
             }
-            // The service keeps running until another node has a link.
-            Operation::Check if failure.fault == Fault::NoLink => self.unfit = Some(failure),
+            // The service keeps running until another node has what this one lacks.
+            Operation::Check
+                if failure.fault == Fault::NoLink || (is_required && failure.fault != Fault::NotMounted) =>
+            {
+                self.unfit = Some(failure);
+            }
+            // Rule S10: it would write to the root file system. That is no failure of the service.
+            _ if is_required => {
+                self.unfit = Some(failure);
+                self.stop(None, cx, effects);
+            }
+            // A start now would run the old program.
+            Operation::Check if failure.fault == Fault::Upgrading => {}
+            Operation::Check if failure.fault == Fault::Upgraded => {
+                (self.was_well, self.on_stuck) = (true, OnStuck::Ask);
+                self.stop(Some(failure.resource), cx, effects);
+            }
             Operation::Check if history.restarts < self.spec.restarts => {
                 history.restarts += 1;
                 self.stop(Some(failure.resource), cx, effects);
@@ -430,11 +558,11 @@ impl Instance {
 }
 
 /// Is there an outage that makes this operation fail, and that may have hit all nodes alike?
-fn is_excused(operation: Operation, cx: &Context<'_>) -> bool {
+fn is_excused(operation: Operation, spec: &ServiceSpec, cx: &Context<'_>) -> bool {
     match operation {
-        Operation::Check => !cx.disks_ok || !cx.leased,
+        Operation::Check => cx.lost_disk(spec).is_some() || !cx.leased,
         Operation::Stop => !cx.quorate,
-        Operation::Start => !cx.disks_ok,
+        Operation::Start => cx.lost_disk(spec).is_some(),
         Operation::Probe => false,
     }
 }

@@ -1,5 +1,5 @@
 //! Services that fail over: each runs on one member at a time. docs/internals/protocol/services.md has the rules, V1 to
-//! V7.
+//! V7 and S1 to S10.
 //!
 //! ```text
 //! planner (on the coordinator) -- plan --> supervisor (on every member) -> one instance per service -> resources
@@ -26,9 +26,11 @@ pub(super) mod glue;
 mod instance;
 mod overview;
 mod planner;
+mod probes;
 pub mod spec;
 mod supervisor;
 
 pub use context::{Context, Effects};
 pub use exchange::Services;
+pub use instance::Supervised;
 pub use overview::{Overview, Reports, ServiceRefused, StuckNotReset, TaintedNotReset};

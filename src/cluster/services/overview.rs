@@ -4,7 +4,7 @@
 use super::spec::ServiceSpec;
 use crate::base::directives::{Directive, Flags, ServiceRequest, Verb};
 use crate::base::limits::NODES_MAX;
-use crate::base::service::{Obstacle, OnStuck, Order, Plan, ServiceReport, State};
+use crate::base::service::{Obstacle, OnStuck, Operation, Order, Plan, Record, ServiceReport, State};
 use crate::base::{NodeId, NodeSet, ServiceId, View};
 use crate::wire::ServicesReport;
 
@@ -31,6 +31,8 @@ pub enum ServiceRefused {
     Unknown,
     /// This node is not a member of a view that has quorum.
     NoQuorum,
+    /// No member reaches all data disks, so no view could be activated. This node lacks this one (rule S6).
+    NoDisk(u8),
     /// An earlier request on this node has not been carried out yet.
     Pending,
     /// The service is frozen.
@@ -41,6 +43,8 @@ pub enum ServiceRefused {
     Cannot(NodeId, Obstacle),
     /// The service may leave the named node only by a fence (rule V7).
     Tainted(NodeId),
+    /// No member is stuck with an outdated definition of the service.
+    NotOutdated,
     /// No other node can run the service.
     NowhereElse,
     /// No service waits for the named node.
@@ -54,8 +58,12 @@ pub enum StuckNotReset {
     PlannedStop,
     /// A reset was ordered for this service before.
     ResetUsed,
-    /// The node holds a frozen service, which would not be started again.
-    HoldsFrozen,
+    /// The service has never run under this definition, so it would probably fail on the next node too.
+    Untried,
+    /// Another node holds the service too, so the reset would not bring it back.
+    HeldElsewhere,
+    /// The node holds this service, which is frozen, or works and could run nowhere else.
+    Holds(ServiceId),
 }
 
 /// Why a tainted node on which a service cannot run is not reset.
@@ -102,6 +110,42 @@ impl Overview<'_> {
         self.view.members.iter().filter(|node| self.report(service, *node).state.holds()).collect()
     }
 
+    /// Rule S2: the holders that have more than a stray copy.
+    pub fn owners(&self, service: usize) -> NodeSet {
+        self.holders(service).iter().filter(|node| !self.report(service, *node).is_stray()).collect()
+    }
+
+    /// The members that have failed to stop a stray copy. No other node could start the service.
+    pub fn stuck_strays(&self, service: usize) -> NodeSet {
+        let has_failed = |report: ServiceReport| report.failure.is_some_and(|it| it.operation == Operation::Stop);
+        let strays = self.holders(service).without(self.owners(service));
+        strays.iter().filter(|node| has_failed(self.report(service, *node))).collect()
+    }
+
+    /// Rule S3: has it run under its present definition? Members tell each other, so that this outlives the owner.
+    pub(super) fn has_run(&self, service: usize) -> bool {
+        self.view.members.iter().any(|node| self.report(service, node).record != Record::Untried)
+    }
+
+    /// Rule S8: each member that holds a service by an outdated definition, with one of these and its state.
+    pub fn all_outdated(&self) -> impl Iterator<Item = (NodeId, (ServiceId, State))> {
+        self.view.members.iter().filter_map(|node| Some((node, self.reports[node.index()].as_ref()?.outdated?)))
+    }
+
+    /// Those of them that name this service.
+    pub fn outdated(&self, service: ServiceId) -> NodeSet {
+        self.all_outdated().filter(|(_, (id, _))| *id == service).map(|(node, _)| node).collect()
+    }
+
+    /// The requests of operators that have not been carried out, each with its node.
+    pub(super) fn requests(&self) -> impl Iterator<Item = (NodeId, ServiceRequest)> {
+        self.view.members.iter().filter_map(|node| Some((node, self.reports[node.index()].as_ref()?.request?)))
+    }
+
+    pub(super) fn is_requested(&self, verb: Verb, service: ServiceId) -> bool {
+        self.requests().any(|(_, request)| (request.verb, request.service) == (verb, service))
+    }
+
     /// The members that cannot say yet whether they hold any.
     pub fn unsure(&self, service: usize) -> NodeSet {
         self.view.members.iter().filter(|node| self.report(service, *node).state == State::Unknown).collect()
@@ -116,15 +160,36 @@ impl Overview<'_> {
     /// over.
     pub fn spared(&self, service: usize, node: NodeId) -> Option<StuckNotReset> {
         let has = |service, flags| self.directive(service).flags.intersects(flags);
-        let is_fault = |obstacle| matches!(obstacle, Obstacle::NoDisk | Obstacle::Failed(_));
+        let is_fault = |obstacle| matches!(obstacle, Obstacle::NoDisk(_) | Obstacle::Failed(_));
         let planned = has(service, Flags::STOPPED) || !self.obstacle(service, node).is_none_or(is_fault);
-        if planned || self.report(service, node).on_stuck == OnStuck::Ask {
+        let report = self.report(service, node);
+        if planned || (report.was_well && report.obstacle.is_none()) || report.on_stuck == OnStuck::Ask {
             Some(StuckNotReset::PlannedStop)
         } else if has(service, Flags::RESET_USED) {
             Some(StuckNotReset::ResetUsed)
+        } else if !self.has_run(service) {
+            Some(StuckNotReset::Untried)
+        } else if !self.owners(service).union(self.stuck_strays(service)).is_subset(NodeSet::of(node)) {
+            Some(StuckNotReset::HeldElsewhere)
         } else {
-            self.others_on(service, node).any(|other| has(other, Flags::FROZEN)).then_some(StuckNotReset::HoldsFrozen)
+            self.lost_by_reset(service, node).map(StuckNotReset::Holds)
         }
+    }
+
+    /// Could another node run the service once this one is fenced?
+    fn has_heir(&self, service: usize, node: NodeId) -> bool {
+        let others = |nodes: NodeSet| nodes.without(NodeSet::of(node));
+        self.best_among(service, may_start(others(self.view.members), others(self.tainted(service)))).is_some()
+            && others(self.stuck_strays(service)).is_empty()
+    }
+
+    /// Another service that would stay down if this node were reset.
+    fn lost_by_reset(&self, service: usize, node: NodeId) -> Option<ServiceId> {
+        let would_be_lost = |other: &usize| {
+            let works = self.report(*other, node).state == State::Running && !self.is_stranded(*other, node);
+            self.directive(*other).flags.contains(Flags::FROZEN) || (works && !self.has_heir(*other, node))
+        };
+        self.others_on(service, node).find(would_be_lost).map(|other| self.specs[other].id)
     }
 
     /// The members that cannot stop some service.
@@ -150,7 +215,7 @@ impl Overview<'_> {
         let is_wanted = !self.directive(service).flags.intersects(Flags::STOPPED | Flags::FROZEN);
         // The pause after a failure ends for each new attempt.
         let fails = give_ups > 0 && !matches!(state, State::Running | State::Stuck);
-        let is_unfit = matches!(obstacle, Some(Obstacle::NoDisk | Obstacle::Failed(_)));
+        let is_unfit = matches!(obstacle, Some(Obstacle::NoDisk(_) | Obstacle::Failed(_)));
         let is_barred = || self.barred(service, node).is_some() || self.rival(service, node).is_some();
         let may_not_start = || self.holders(service).is_empty() && (is_barred() || self.tainted(service).count() > 1);
         tainted && is_wanted && (fails || is_unfit || may_not_start())
@@ -158,20 +223,12 @@ impl Overview<'_> {
 
     /// Why the node on which the service is stranded is not reset. `None` if a reset would help.
     pub fn kept(&self, service: usize, node: NodeId) -> Option<TaintedNotReset> {
-        let has_heir = |service| {
-            let others = |nodes: NodeSet| nodes.without(NodeSet::of(node));
-            self.best_among(service, may_start(others(self.view.members), others(self.tainted(service)))).is_some()
-        };
-        let would_be_lost = |other: &usize| {
-            let works = self.report(*other, node).state == State::Running && !self.is_stranded(*other, node);
-            self.directive(*other).flags.contains(Flags::FROZEN) || (works && !has_heir(*other))
-        };
-        if !has_heir(service) {
+        if !self.has_heir(service, node) {
             Some(TaintedNotReset::NoHeir)
         } else if self.directive(service).flags.contains(Flags::FAULT_RESET_USED) {
             Some(TaintedNotReset::ResetUsed)
         } else {
-            self.others_on(service, node).find(would_be_lost).map(|other| TaintedNotReset::Holds(self.specs[other].id))
+            self.lost_by_reset(service, node).map(TaintedNotReset::Holds)
         }
     }
 
@@ -203,17 +260,18 @@ impl Overview<'_> {
         self.others_on(service, node).find(|other| apart(service, *other) || apart(*other, service))
     }
 
-    /// The other services that the node holds or is ordered to run.
+    /// The other services that the node owns or is ordered to run.
     pub(super) fn others_on(&self, service: usize, node: NodeId) -> impl Iterator<Item = usize> {
         (0..self.specs.len()).filter(move |other| {
+            let report = self.report(*other, node);
             *other != service
-                && (self.report(*other, node).state.holds() || self.plan.orders[*other] == Order::Run(node))
+                && ((report.state.holds() && !report.is_stray()) || self.plan.orders[*other] == Order::Run(node))
         })
     }
 
-    /// The best node for the service, other than those that hold it. By weight: the one that an operator has chosen,
-    /// the one that ran it until a change of the configuration, the one with the fewest failures, the earliest in
-    /// `nodes`, the one with the fewest services.
+    /// The best node for the service, other than those that own it. By weight: the one that an operator has chosen,
+    /// the one that ran it until a change of the configuration, the one with the fewest failures, one without a
+    /// service that it avoids, the earliest in `nodes`, the one with the fewest services.
     pub fn best(&self, service: usize) -> Option<NodeId> {
         self.best_among(service, self.view.members)
     }
@@ -221,18 +279,21 @@ impl Overview<'_> {
     /// The best of these members.
     pub(super) fn best_among(&self, service: usize, nodes: NodeSet) -> Option<NodeId> {
         let moved_to = self.directive(service).moved_to;
-        let free = nodes.without(self.may_hold(service));
+        let free =
+            nodes.without(self.owners(service)).without(self.unsure(service)).without(self.stuck_strays(service));
+        let avoids = |one: usize, other| self.specs[one].prefer_apart_from.contains(other);
         free.iter().filter(|node| self.obstacle(service, *node).is_none()).min_by_key(|&node| {
             let ServiceReport { was_here, give_ups, .. } = self.report(service, node);
             let load = self.others_on(service, node).count();
-            (moved_to != Some(node), !was_here, give_ups, self.specs[service].rank(node), load)
+            let is_avoided = self.others_on(service, node).any(|it| avoids(service, it) || avoids(it, service));
+            (moved_to != Some(node), !was_here, give_ups, is_avoided, self.specs[service].rank(node), load)
         })
     }
 
     /// True if the service should run, and has no owner on which it runs well.
     pub(super) fn needs_a_place(&self, service: usize) -> bool {
         let is_well =
-            |node| self.report(service, node).obstacle.is_none() && self.report(service, node).state != State::Found;
+            |node| self.report(service, node).obstacle.is_none() && self.report(service, node).finding.is_none();
         !self.directive(service).flags.contains(Flags::STOPPED) && !self.holders(service).iter().any(is_well)
     }
 
@@ -242,7 +303,11 @@ impl Overview<'_> {
     /// The reason why it is refused.
     pub fn check(&self, mut request: ServiceRequest) -> Result<ServiceRequest, ServiceRefused> {
         let service = match request.verb {
-            Verb::Reset | Verb::Conflict | Verb::ResetAfterFault => return Err(ServiceRefused::Unknown),
+            Verb::Reset | Verb::Conflict | Verb::ResetAfterFault | Verb::Pin => return Err(ServiceRefused::Unknown),
+            Verb::Forget => {
+                let is_stuck = self.all_outdated().any(|(_, old)| old == (request.service, State::Stuck));
+                return is_stuck.then_some(request).ok_or(ServiceRefused::NotOutdated);
+            }
             Verb::Drain | Verb::Undrain => return request.node.map(|_| request).ok_or(ServiceRefused::Unknown),
             Verb::Ack => {
                 let mut awaited = (0..self.specs.len()).filter_map(|service| self.awaited(service));

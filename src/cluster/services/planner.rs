@@ -4,14 +4,12 @@ use super::context::Context;
 use super::overview::{Overview, may_start};
 use crate::base::directives::{Directive, Flags, ServiceRequest, Verb};
 use crate::base::limits::SERVICES_MAX;
-use crate::base::service::{Obstacle, OnStuck, Order, Plan, State};
-use crate::base::{Directives, NodeId, NodeSet};
+use crate::base::service::{Obstacle, OnStuck, Order, Plan, Record, ServiceReport, State};
+use crate::base::{Directives, NodeId, NodeSet, ServiceSet};
 
 /// When a cluster starts, the first node that is up waits this long for the others. It would get all services
 /// otherwise.
 const BOOT_WAIT_MS: u64 = 15_000;
-/// A reset for a service is forgotten after a view has lasted this long.
-const RESET_FORGOTTEN_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// The coordinator's state under one view. It begins with nothing, and learns everything from the reports.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
@@ -28,11 +26,13 @@ pub(super) struct Planner {
     well_since_ms: [Option<u64>; SERVICES_MAX],
 }
 
+/// A request of the coordinator itself, with its service and the node that it names.
+type OwnRequest = (Verb, usize, NodeId);
+
 /// The decision about one service.
 struct Decision {
     order: Order,
-    /// The coordinator's own request, and the node that it names.
-    request: Option<(Verb, NodeId)>,
+    request: Option<OwnRequest>,
 }
 
 impl From<Order> for Decision {
@@ -54,30 +54,31 @@ impl Planner {
         }
         let mut directives = pruned(&overview);
         if directives != cx.view.directives {
-            self.amended = Some(directives);
+            self.amended = cx.may_amend.then_some(directives);
             return None;
         }
         let before = overview.plan;
         let mut orders = before.orders;
         let waits_for_boots = self.members_are_booting(&overview, cx) && first_start;
-        let eviction = self.due_fault_reset(&overview, cx);
-        let evicting = eviction.map_or(NodeSet::EMPTY, |(_, node)| NodeSet::of(node));
-        let mut request = operators_request(&overview);
-        if let Some((service, node)) = eviction.filter(|(_, node)| !has_movable_services(*node, &overview)) {
-            let evict = ServiceRequest {
-                verb: Verb::ResetAfterFault,
-                service: cx.specs[service].id,
-                node: Some(node),
-                force: false,
-            };
-            request = request.or(Some((cx.me, evict)));
-        }
+        let troubled: ServiceSet =
+            (0..cx.specs.len()).filter(|it| self.has_lasting_trouble(*it, &overview, cx)).collect();
+        let reset = self.due_fault_reset(&overview, cx).or_else(|| due_stuck_reset(troubled, &overview, cx));
+        let evicting = reset.map_or(NodeSet::EMPTY, |(.., node)| NodeSet::of(node));
+        let own = |(verb, service, node): OwnRequest| {
+            (cx.me, ServiceRequest { verb, service: cx.specs[service].id, node: Some(node), force: false })
+        };
+        let mut request = overview.requests().find(|(_, request)| cx.may_amend && request.verb != Verb::Forget);
+        request = request.or(reset.filter(|(.., node)| !has_movable_services(*node, &overview)).map(own));
         for (service, spec) in cx.specs.iter().enumerate() {
             let mut directive = overview.directive(service);
             self.expire(&mut directive, service, &overview, cx);
             // A start now would anticipate the operator's request, which may be to stop the service.
             let waits = waits_for_boots || request.is_some_and(|(_, request)| request.service == spec.id);
-            let decision = if waits { Order::Keep.into() } else { self.decide(service, evicting, &overview, cx) };
+            let decision = if waits {
+                Order::Keep.into()
+            } else {
+                decide(service, troubled.contains(service), evicting, &overview, cx)
+            };
             let wanted = decision.order;
             let may_run =
                 !withdraws(before.orders[service], wanted) && record_owner(wanted, &mut directive, service, &overview);
@@ -88,13 +89,13 @@ impl Planner {
                 overview.plan.orders[service] = orders[service];
             }
             directives.set(spec.id, directive);
-            let own = |(verb, node)| (cx.me, ServiceRequest { verb, service: spec.id, node: Some(node), force: false });
             request = request.or(decision.request.map(own));
         }
         if let Some((by, request)) = request {
             directives.amend(by, request);
         }
-        self.amended = (directives != cx.view.directives).then_some(directives);
+        // Rule S6: a view that cannot be activated would end all starts, also those of services that have their disks.
+        self.amended = (cx.may_amend && directives != cx.view.directives).then_some(directives);
         (orders != before.orders).then_some(Plan { number: before.number + 1, orders })
     }
 
@@ -109,7 +110,7 @@ impl Planner {
     }
 
     /// Rule V7: a service that has been stranded for long enough, and the node that has to be evicted for it.
-    fn due_fault_reset(&mut self, overview: &Overview<'_>, cx: &Context<'_>) -> Option<(usize, NodeId)> {
+    fn due_fault_reset(&mut self, overview: &Overview<'_>, cx: &Context<'_>) -> Option<OwnRequest> {
         let mut due = None;
         for service in 0..cx.specs.len() {
             let helps = |node: &NodeId| overview.is_stranded(service, *node) && overview.kept(service, *node).is_none();
@@ -119,9 +120,11 @@ impl Planner {
             // A start on working disks gets its time: it may be the recovery of a database.
             let is_starting = |node: NodeId| {
                 let report = overview.report(service, node);
-                report.state == State::Starting && report.obstacle != Some(Obstacle::NoDisk)
+                report.state == State::Starting && report.lost_disk().is_none()
             };
-            due = due.or(node.filter(|node| has_waited && !is_starting(*node)).map(|node| (service, node)));
+            due = due.or(node
+                .filter(|node| has_waited && !is_starting(*node))
+                .map(|node| (Verb::ResetAfterFault, service, node)));
         }
         due
     }
@@ -131,66 +134,124 @@ impl Planner {
         let tainted = overview.tainted(service);
         directive.moved_to.take_if(|node| {
             let cannot = overview.obstacle(service, *node).is_some() || !tainted.without(NodeSet::of(*node)).is_empty();
-            !overview.may_hold(service).contains(*node) && cannot
+            let may_own = overview.owners(service).union(overview.unsure(service));
+            !may_own.contains(*node) && (cannot || !overview.stuck_strays(service).is_empty())
         });
+        if directive.moved_to.is_none() {
+            directive.flags -= Flags::PINNED;
+        }
         let runs = overview.holders(service).iter().any(|node| overview.report(service, node).state == State::Running);
         let window_ms = cx.specs[service].taint_ms(&cx.timing);
         if has_lasted(&mut self.well_since_ms[service], runs && tainted.is_empty(), window_ms, cx) {
             directive.flags -= Flags::FAULT_RESET_USED;
         }
-        if self.up_since_ms.is_some_and(|up_ms| cx.now_ms - up_ms >= RESET_FORGOTTEN_MS) {
+        if cx.view.members.iter().any(|node| overview.report(service, node).record == Record::RunsForADay) {
             directive.flags -= Flags::RESET_USED;
         }
-    }
-
-    /// `evicting`: the node that is about to be evicted for a disk fault.
-    fn decide(&mut self, service: usize, evicting: NodeSet, overview: &Overview<'_>, cx: &Context<'_>) -> Decision {
-        let flags = overview.directive(service).flags;
-        let holders = overview.holders(service);
-        let lasting_trouble = self.has_lasting_trouble(service, overview, cx);
-        if flags.contains(Flags::FROZEN) {
-            return Order::Keep.into();
-        }
-        let Some(holder) = holders.first() else { return place(service, evicting, overview).into() };
-        let request = holders.iter().find(|node| resets(service, *node, lasting_trouble, overview, cx));
-        let request = request.map(|node| (Verb::Reset, node));
-        let unwanted = flags.contains(Flags::STOPPED) || overview.barred(service, holder).is_some();
-        let found = overview.report(service, holder).state == State::Found;
-        let has_old_config = |node| overview.report(service, node).obstacle == Some(Obstacle::OldConfig);
-        let has_better_place = evicting.is_empty() && has_better_place(service, holder, overview);
-        let should_move = unwanted || lasting_trouble || has_better_place || evicting.contains(holder);
-        let order = if holders.count() > 1 {
-            // Rule V4. The view records the conflict first, or the next coordinator would start the service again.
-            if !flags.contains(Flags::CONFLICT) {
-                return Decision { order: Order::Keep, request: Some((Verb::Conflict, holder)) };
-            }
-            Order::Stop
-        } else if found && may_start(NodeSet::of(holder), overview.tainted(service)).is_empty() {
-            // Rule V7: the rest of it must not start while writes of another node may still arrive.
-            Order::Keep
-        } else if found && (unwanted || !overview.unsure(service).is_empty()) {
-            // Somebody has started it by hand, perhaps for a repair.
-            Order::Keep
-        } else if flags.contains(Flags::STOPPED) || (should_move && !overview.report(service, holder).tainted) {
-            // Rule V7: on a tainted node a stop would gain nothing, since no other node could start the service.
-            Order::Stop
-        } else if unwanted || cx.view.members.iter().any(has_old_config) {
-            // Rule V2: that member may hold these resources under an earlier definition.
-            Order::Keep
-        } else {
-            Order::Run(holder)
-        };
-        Decision { order, request }
     }
 
     /// Has the owner been unable to run or to stop the service for a while, although another node could run it? An
     /// outage of a disk or a switch begins and ends on each node at a slightly different time, and must move nothing.
     fn has_lasting_trouble(&mut self, service: usize, overview: &Overview<'_>, cx: &Context<'_>) -> bool {
-        let reports = || overview.holders(service).iter().map(|node| overview.report(service, node));
+        let owners = overview.owners(service);
+        let nodes = if owners.is_empty() { overview.holders(service) } else { owners };
+        let reports = || nodes.iter().map(|node| overview.report(service, node));
         let troubled = reports().any(|report| report.obstacle.is_some() || report.state == State::Stuck);
-        let of_disks = reports().any(|report| report.tainted || report.obstacle == Some(Obstacle::NoDisk));
+        let of_disks = reports().any(|report| report.tainted || report.lost_disk().is_some());
         let delay_ms = if of_disks { cx.timing.disk_fault_delay_ms() } else { cx.timing.io_timeout_ms.into() };
-        has_lasted(&mut self.trouble_since_ms[service], troubled && overview.best(service).is_some(), delay_ms, cx)
+        let could_move = || overview.best(service).is_some() && overview.stuck_strays(service).is_subset(nodes);
+        has_lasted(&mut self.trouble_since_ms[service], troubled && could_move(), delay_ms, cx)
+    }
+}
+
+/// `lasting_trouble`: see `has_lasting_trouble`. `evicting`: the node that is about to be reset.
+fn decide(
+    service: usize,
+    lasting_trouble: bool,
+    evicting: NodeSet,
+    overview: &Overview<'_>,
+    cx: &Context<'_>,
+) -> Decision {
+    let (flags, holders, owners) =
+        (overview.directive(service).flags, overview.holders(service), overview.owners(service));
+    let report = |node| overview.report(service, node);
+    if flags.contains(Flags::FROZEN) {
+        return Order::Keep.into();
+    }
+    if !cx.may_amend && is_stopped_locally(service, overview) {
+        return Order::Stop.into();
+    }
+    let Some(holder) = owners.first().or(holders.first()) else { return place(service, evicting, overview).into() };
+    let is_forced = |node: &NodeId| (report(*node).state, report(*node).on_stuck) == (State::Stuck, OnStuck::Reset);
+    if let Some(node) = holders.intersection(cx.resettable).iter().find(is_forced) {
+        return Decision { order: Order::Stop, request: Some((Verb::Reset, service, node)) };
+    }
+    if owners.count() > 1 {
+        return end_conflict(service, holder, overview, cx);
+    }
+    if let Some(order) = instead_of_adoption(service, holder, overview) {
+        return order.into();
+    }
+    let unwanted = flags.contains(Flags::STOPPED) || overview.barred(service, holder).is_some();
+    let ServiceReport { state, was_well, obstacle, tainted, .. } = report(holder);
+    if state == State::Stuck && was_well && obstacle.is_none() && !unwanted && !evicting.contains(holder) {
+        // Rule S3: nobody needs this move. Without the pin the same fail-back would follow at once.
+        return Decision { order: Order::Keep, request: Some((Verb::Pin, service, holder)) };
+    }
+    let has_old_config = |node| report(node).obstacle == Some(Obstacle::OldConfig);
+    let has_better_place = evicting.is_empty() && has_better_place(service, holder, overview);
+    let should_move = unwanted || lasting_trouble || has_better_place || evicting.contains(holder);
+    if flags.contains(Flags::STOPPED) || (should_move && !tainted) {
+        // Rule V7: on a tainted node a stop would gain nothing, since no other node could start the service.
+        Order::Stop.into()
+    } else if unwanted || cx.view.members.iter().any(has_old_config) {
+        // Rule V2: that member may hold these resources under an earlier definition.
+        Order::Keep.into()
+    } else {
+        Order::Run(holder).into()
+    }
+}
+
+/// Has an operator typed a stop that no view has recorded?
+fn is_stopped_locally(service: usize, overview: &Overview<'_>) -> bool {
+    let mut obstacles = overview.view.members.iter().map(|node| overview.report(service, node).obstacle);
+    obstacles.any(|it| it == Some(Obstacle::StoppedHere))
+        || overview.is_requested(Verb::Stop, overview.specs[service].id)
+}
+
+/// Rule V4: several nodes have resources of which there must be one copy. `first` is one of them.
+fn end_conflict(service: usize, first: NodeId, overview: &Overview<'_>, cx: &Context<'_>) -> Decision {
+    let is_certain = |node: &NodeId| overview.report(service, *node).is_certain();
+    if overview.owners(service).iter().filter(is_certain).count() < 2 {
+        Order::Keep.into()
+    } else if overview.directive(service).flags.contains(Flags::CONFLICT) || !cx.may_amend {
+        Order::Stop.into()
+    } else {
+        // The view records the conflict first, or the next coordinator would start the service again.
+        Decision { order: Order::Keep, request: Some((Verb::Conflict, service, first)) }
+    }
+}
+
+/// Rule S2: the order if no node has started the service, unless this holder may keep what it has found.
+fn instead_of_adoption(service: usize, holder: NodeId, overview: &Overview<'_>) -> Option<Order> {
+    let report = overview.report(service, holder);
+    let finding = report.finding?;
+    let is_barred = overview.barred(service, holder).is_some();
+    let is_stopped = overview.directive(service).flags.contains(Flags::STOPPED);
+    if report.state != State::Found {
+        Some(Order::Stop)
+    } else if is_stopped || (is_barred && finding.exclusive) {
+        // Somebody has started it by hand, perhaps for a repair.
+        Some(Order::Keep)
+    } else if !report.is_certain() || !overview.unsure(service).is_empty() {
+        Some(Order::Keep)
+    } else if may_start(NodeSet::of(holder), overview.tainted(service)).is_empty() {
+        // Rule V7: the rest of it must not start while writes of another node may still arrive.
+        Some(if finding.exclusive { Order::Keep } else { Order::Stop })
+    } else {
+        // A daemon that began before its mount uses the root disk.
+        let is_misplaced = !finding.exclusive && overview.obstacle(service, holder).is_some();
+        (!finding.in_order || is_misplaced || overview.holders(service).count() > 1).then_some(Order::Stop)
     }
 }
 
@@ -203,32 +264,36 @@ fn has_lasted(since_ms: &mut Option<u64>, holds: bool, length_ms: u64, cx: &Cont
 /// Does the node hold a service that can still be stopped in good order before the node is evicted?
 fn has_movable_services(node: NodeId, overview: &Overview<'_>) -> bool {
     let mut reports = (0..overview.specs.len()).map(|service| overview.report(service, node));
-    reports.any(|report| !report.tainted && matches!(report.state, State::Starting | State::Running | State::Stopping))
-}
-
-/// The first request in the reports.
-fn operators_request(overview: &Overview<'_>) -> Option<(NodeId, ServiceRequest)> {
-    let request_of = |node: NodeId| Some((node, overview.reports[node.index()].as_ref()?.request?));
-    overview.view.members.iter().find_map(request_of)
+    reports.any(|report| {
+        !report.tainted
+            && !report.is_stray()
+            && matches!(report.state, State::Starting | State::Running | State::Stopping)
+    })
 }
 
 /// Should a service that runs well leave its owner?
 fn has_better_place(service: usize, owner: NodeId, overview: &Overview<'_>) -> bool {
     let spec = &overview.specs[service];
-    let moved_to = overview.directive(service).moved_to;
+    let Directive { moved_to, flags, .. } = overview.directive(service);
     // Two rivals share a node only after a change of the configuration. The later one moves.
-    let yields = overview.rival(service, owner).is_some_and(|rival| rival < service);
+    let yields = overview.rival(service, owner).is_some_and(|rival| rival < service) && !flags.contains(Flags::PINNED);
     // The service is not stopped before its start elsewhere can follow at once.
-    let Some(best) = overview.best(service).filter(|_| overview.unsure(service).is_empty()) else { return false };
+    let Some(best) = overview.best(service).filter(|_| overview.may_hold(service) == NodeSet::of(owner)) else {
+        return false;
+    };
     let preferred = spec.rank(best) < spec.rank(owner) && overview.report(service, best).give_ups == 0;
-    yields || moved_to.map_or(spec.failback && preferred, |node| node == best)
+    // A start may be a long repair, which the next node would begin anew.
+    let is_starting = overview.report(service, owner).state == State::Starting;
+    yields || moved_to.map_or(spec.failback && preferred && !is_starting, |node| node == best)
 }
 
-/// Rule V3: is this node to be reset because it cannot stop the service?
-fn resets(service: usize, node: NodeId, lasting_trouble: bool, overview: &Overview<'_>, cx: &Context<'_>) -> bool {
-    let report = overview.report(service, node);
-    let allowed = || report.on_stuck == OnStuck::Reset || (lasting_trouble && overview.spared(service, node).is_none());
-    report.state == State::Stuck && allowed() && cx.resettable.contains(node)
+/// Rule V3: the reset of a node that cannot stop one of the `troubled` services.
+fn due_stuck_reset(troubled: ServiceSet, overview: &Overview<'_>, cx: &Context<'_>) -> Option<OwnRequest> {
+    troubled.iter().filter(|service| !overview.directive(*service).flags.contains(Flags::FROZEN)).find_map(|service| {
+        let is_stuck = |node| overview.report(service, node).state == State::Stuck;
+        let node = cx.resettable.iter().find(|node| is_stuck(*node) && overview.spared(service, *node).is_none())?;
+        Some((Verb::Reset, service, node))
+    })
 }
 
 /// The order for a service that no member holds. This is the fail-over, and also the first start.

@@ -3,9 +3,9 @@
 use heapless::Vec;
 
 use crate::base::limits::RESOURCES_MAX;
-use crate::base::{NodeId, ServiceId, ServiceSet};
+use crate::base::{DiskSet, NodeId, ResourceSet, ServiceId, ServiceSet};
 use crate::config::Timing;
-use crate::config::service::{PREFERRED_MAX, Resource, Service};
+use crate::config::service::{Kind, PREFERRED_MAX, Resource, Service};
 
 /// A service. Fields without a comment of their own are described at [`Service`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -17,6 +17,8 @@ pub struct ServiceSpec {
     pub nodes: Vec<NodeId, PREFERRED_MAX>,
     pub failback: bool,
     pub apart_from: ServiceSet,
+    pub prefer_apart_from: ServiceSet,
+    pub disks: DiskSet,
     pub outside: bool,
     pub restarts: u16,
     pub restart_window_ms: u32,
@@ -28,19 +30,36 @@ pub struct ServiceSpec {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[allow(missing_docs)]
 pub struct ResourceSpec {
-    /// The resource is an address or a port.
-    pub endpoint: bool,
+    pub role: Role,
+    /// See `Kind::digest`.
+    pub digest: u32,
     pub start_ms: u32,
     pub stop_ms: u32,
     pub check_ms: u32,
     pub check_timeout_ms: u32,
 }
 
+/// What the core has to know about the kind of a resource.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Role {
+    /// It may write to a data disk. Nobody knows what a program does.
+    Writer,
+    /// An address or a port.
+    Endpoint,
+    /// Something that every node has. Its start only checks it, and it is never held.
+    Requirement,
+}
+
 impl ServiceSpec {
     /// Extracts it from a checked configuration.
     pub fn of(service: &Service) -> ServiceSpec {
         let resource = |Resource { ref kind, start_ms, stop_ms, check_ms, check_timeout_ms, .. }| ResourceSpec {
-            endpoint: kind.is_endpoint(),
+            role: match kind {
+                Kind::Requires(_) => Role::Requirement,
+                _ if kind.is_endpoint() => Role::Endpoint,
+                _ => Role::Writer,
+            },
+            digest: kind.digest(),
             start_ms,
             stop_ms,
             check_ms,
@@ -53,6 +72,8 @@ impl ServiceSpec {
             nodes: service.nodes.clone(),
             failback: service.failback,
             apart_from: service.apart_from,
+            prefer_apart_from: service.prefer_apart_from,
+            disks: service.disks.unwrap_or(DiskSet::ALL),
             outside: service.outside,
             restarts: service.restarts,
             restart_window_ms: service.restart_window_ms,
@@ -66,9 +87,31 @@ impl ServiceSpec {
         identity(self) == identity(other)
     }
 
-    /// Can it write to a data disk? Nobody knows which disks a program uses, so only addresses and ports cannot.
+    /// The resources that pass the test.
+    pub(super) fn those(&self, test: impl Fn(&ResourceSpec) -> bool) -> ResourceSet {
+        (0..self.resources.len()).filter(|index| test(&self.resources[*index])).collect()
+    }
+
+    pub(super) fn all(&self) -> ResourceSet {
+        self.those(|_| true)
+    }
+
+    pub(super) fn requirements(&self) -> ResourceSet {
+        self.those(|resource| resource.role == Role::Requirement)
+    }
+
+    /// Can it write to a data disk?
     pub(super) fn may_write(&self) -> bool {
-        self.resources.iter().any(|resource| !resource.endpoint)
+        self.resources.iter().any(|resource| resource.role == Role::Writer)
+    }
+
+    /// Rule S8: could a resource of another configuration be one of this service? A disk or a daemon has many names.
+    pub(super) fn may_have(&self, other: &ResourceSpec) -> bool {
+        match other.role {
+            Role::Writer => self.may_write(),
+            Role::Endpoint => self.resources.iter().any(|own| own.digest == other.digest),
+            Role::Requirement => false,
+        }
     }
 
     /// For this long after a disk fault, writes that were given up may still arrive.

@@ -5,22 +5,20 @@ use heapless::Vec;
 use super::context::{Context, Effects};
 use super::instance::{Duty, Instance};
 use super::spec::ServiceSpec;
-use crate::base::ServiceId;
 use crate::base::directives::Flags;
 use crate::base::limits::SERVICES_MAX;
-use crate::base::service::{Obstacle, Order, Plan, ServiceReport, State};
+use crate::base::service::{Obstacle, Order, Plan, Record, ServiceReport, State};
+use crate::base::{ResourceSet, ServiceId};
 use crate::cluster::event::System;
 use crate::cluster::trace::ServiceEvent;
 
 /// The services on this node.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub(super) struct Supervisor {
-    /// The configuration that defines `instances`. It lags behind the view's until all services that the new one
-    /// changes or removes are stopped (rule V2).
-    pub config_version: u32,
+    /// One that the view's configuration changes or removes is *outdated*, and stays until it has stopped (rule V2).
     pub instances: Vec<Instance, SERVICES_MAX>,
-    /// Why this node can run no service at all.
-    pub obstacle: Option<Obstacle>,
+    /// The last configuration that all instances have followed.
+    config_version: u32,
     /// The taint of services that a configuration has changed or removed. New ones may have their disks.
     pub outdated_fault_ms: Option<u64>,
     /// Since when this node has held services without a lease.
@@ -38,12 +36,6 @@ impl Supervisor {
 
     /// Advances every service.
     pub fn poll(&mut self, plan: &Plan, system: System, cx: &Context<'_>, effects: &mut dyn Effects) {
-        self.obstacle = match system {
-            System::ShuttingDown => Some(Obstacle::ShuttingDown),
-            System::Up if !cx.disks_ok => Some(Obstacle::NoDisk),
-            System::Up if cx.gate_open => None,
-            System::Up | System::Booting => Some(Obstacle::Booting),
-        };
         let abandons = self.poll_lease(cx, effects);
         for instance in &mut self.instances {
             // `None` if the view's configuration has changed or removed the service.
@@ -55,17 +47,19 @@ impl Supervisor {
                 _ if abandons => Duty::Stop,
                 None | Some(Order::Stop) => Duty::Stop,
                 Some(Order::Run(owner)) if owner == cx.me && cx.may_start() => Duty::Run,
+                Some(Order::Run(owner)) if owner != cx.me => Duty::StandBy,
                 Some(Order::Run(_) | Order::Keep) => Duty::Keep,
             };
             match order {
-                None => instance.was_here |= instance.state().holds(),
+                None => instance.was_here |= instance.is_owned(),
                 Some(Order::Run(_)) => instance.was_here = false,
                 Some(Order::Stop | Order::Keep) => {}
             }
-            instance.poll(duty, self.obstacle, cx, effects);
+            instance.poll(duty, obstacle(instance, system, cx), cx, effects);
         }
         let is_over = |fault_ms: u64| cx.now_ms >= fault_ms + cx.timing.disk_fault_delay_ms();
-        let fault_ms = self.outdated_fault_ms.map(|fault_ms| if cx.disks_ok { fault_ms } else { cx.now_ms });
+        let fault_ms =
+            self.outdated_fault_ms.map(|fault_ms| if cx.lost_disks.is_empty() { fault_ms } else { cx.now_ms });
         self.outdated_fault_ms = fault_ms.filter(|fault_ms| !is_over(*fault_ms));
         self.follow_config(cx);
     }
@@ -85,42 +79,78 @@ impl Supervisor {
         self.unleased_since_ms.is_some_and(|since_ms| cx.now_ms - since_ms >= cx.timing.fence_timeout_ms.into())
     }
 
-    /// Switches to the view's configuration once no outdated service is held any more.
+    /// Gives each service the view's definition, as soon as it holds nothing by another one.
     fn follow_config(&mut self, cx: &Context<'_>) {
-        let is_outdated = |instance: &Instance| !cx.specs.iter().any(|spec| spec.is_unchanged(&instance.spec));
-        if self.config_version == cx.view.config.version
-            || self.instances.iter().any(|instance| instance.state().holds() && is_outdated(instance))
-        {
+        if self.config_version == cx.view.config.version {
             return;
         }
-        self.config_version = cx.view.config.version;
-        let outdated = self.instances.iter().filter(|instance| is_outdated(instance));
-        let fault_ms = outdated.map(|instance| instance.fault_ms).fold(self.outdated_fault_ms, Option::max);
+        let has_ended = |instance: &Instance| is_outdated(instance, cx) && !instance.state().holds();
+        let ended = self.instances.iter().filter(|instance| has_ended(instance));
+        let fault_ms = ended.map(|instance| instance.fault_ms).fold(self.outdated_fault_ms, Option::max);
         self.outdated_fault_ms = fault_ms;
-        self.instances.retain(|instance| cx.specs.iter().any(|spec| spec.id == instance.spec.id));
+        self.instances.retain(|it| it.state().holds() || cx.specs.iter().any(|spec| spec.id == it.spec.id));
         for spec in cx.specs {
             match self.instance(spec.id) {
                 Some(instance) if instance.spec.is_unchanged(spec) => instance.spec.clone_from(spec),
-                Some(instance) => {
-                    let old = core::mem::replace(instance, Instance::new(spec, fault_ms));
-                    (instance.was_here, instance.stopped_here) = (old.was_here, old.stopped_here);
+                Some(instance) if has_ended(instance) => {
+                    instance.redefine(spec);
+                    instance.inherit_taint(fault_ms);
                 }
-                // Cannot overflow: same capacity.
-                None => _ = self.instances.push(Instance::new(spec, fault_ms)),
+                Some(_) => {}
+                // If removed services still take the room, this one waits for them.
+                None => _ = self.instances.push(Instance::new(spec)),
+            }
+        }
+        self.release_gains(cx);
+        if self.outdated(cx).next().is_none() {
+            self.config_version = cx.view.config.version;
+        }
+    }
+
+    /// Rule S8: a service waits only for the outdated ones that may have a resource which it has gained. Its other
+    /// resources were its own before, and no configuration may have one resource in two services.
+    fn release_gains(&mut self, cx: &Context<'_>) {
+        for index in 0..self.instances.len() {
+            let Instance { spec, gained, .. } = &self.instances[index];
+            let is_in_the_way = |old: &Instance| gained.iter().any(|at| old.spec.may_have(&spec.resources[at]));
+            if !gained.is_empty() && !self.outdated(cx).any(is_in_the_way) {
+                self.instances[index].gained = ResourceSet::EMPTY;
+                self.instances[index].inherit_taint(self.outdated_fault_ms);
             }
         }
     }
 
-    /// The report on a service of the view's configuration. A new or changed one may share resources with an outdated
-    /// one, whatever their names, so its state is `Unknown` until those are stopped. An unchanged one shares none: the
-    /// configuration that had both would have been refused.
-    pub fn report(&self, spec: &ServiceSpec) -> ServiceReport {
-        match self.instances.iter().find(|instance| instance.spec.id == spec.id) {
-            Some(instance) if instance.spec.is_unchanged(spec) => instance.report(self.obstacle),
+    /// The services that this node holds by a definition which the view's configuration does not have.
+    pub fn outdated(&self, cx: &Context<'_>) -> impl Iterator<Item = &Instance> {
+        self.instances.iter().filter(|instance| is_outdated(instance, cx))
+    }
+
+    /// The report on a service of the view's configuration. Its state is `Unknown` for as long as this node may hold a
+    /// resource of it under an outdated definition, whatever the name.
+    pub fn report(&self, spec: &ServiceSpec, system: System, cx: &Context<'_>) -> ServiceReport {
+        match self.instances.iter().find(|instance| instance.spec.id == spec.id && instance.gained.is_empty()) {
+            Some(it) if it.spec.is_unchanged(spec) => it.report(obstacle(it, system, cx), cx.now_ms),
             // The outdated definition is stuck or frozen, and an operator has to see that.
-            Some(old) if matches!(old.state(), State::Stuck | State::Running) => old.report(Some(Obstacle::OldConfig)),
+            Some(old) if matches!(old.state(), State::Stuck | State::Running) => {
+                ServiceReport { record: Record::Untried, ..old.report(Some(Obstacle::OldConfig), cx.now_ms) }
+            }
             _ => ServiceReport { obstacle: Some(Obstacle::OldConfig), ..ServiceReport::default() },
         }
+    }
+}
+
+fn is_outdated(instance: &Instance, cx: &Context<'_>) -> bool {
+    !cx.specs.iter().any(|spec| spec.is_unchanged(&instance.spec))
+}
+
+/// Why this node can neither run nor probe the service.
+pub(super) fn obstacle(instance: &Instance, system: System, cx: &Context<'_>) -> Option<Obstacle> {
+    match (system, cx.lost_disk(&instance.spec)) {
+        _ if !instance.gained.is_empty() => Some(Obstacle::OldConfig),
+        (System::ShuttingDown, _) => Some(Obstacle::ShuttingDown),
+        (System::Up, Some(disk)) => Some(Obstacle::NoDisk(disk)),
+        (System::Up, None) if cx.gate_open => None,
+        (System::Up | System::Booting, _) => Some(Obstacle::Booting),
     }
 }
 

@@ -9,20 +9,22 @@ use serde::de::DeserializeOwned;
 
 use super::names::Value;
 use super::{At, Read, bounded, command};
+use crate::base::limits::DATA_DISKS_MAX;
 use crate::base::nearest::nearest;
-use crate::base::{NodeId, ServiceSet};
+use crate::base::{DiskSet, NodeId, ServiceSet};
 use crate::config::refusal::{CheckError, refuse};
-use crate::config::service::{Kind, Packed, Resource, Resources, Service, Services};
+use crate::config::service::{Kind, Packed, Required, Resource, Resources, Service, Services};
 
 /// The keys of each kind of resource.
-const KEYS: [(&str, &[&str]); 7] = [
+const KEYS: [(&str, &[&str]); 8] = [
     ("lvm", &["group"]),
     ("mount", &["device", "directory", "type", "options", "remove"]),
     ("address", &["address", "interface"]),
     ("unit", &["unit"]),
-    ("agent", &["agent", "parameters"]),
+    ("agent", &["agent", "name", "parameters"]),
     ("program", &["program", "arguments"]),
     ("port", &["port"]),
+    ("requires", &["directory", "type", "unit"]),
 ];
 
 impl Read for Services {
@@ -66,9 +68,9 @@ fn packed<T: Serialize + DeserializeOwned, const COUNT: usize, const BYTES: usiz
     Ok(list)
 }
 
-/// Finds the `[[table]]` whose name is written at `at`, and returns its index.
-fn index_of(at: &At<'_>, table: &str) -> Result<usize, CheckError> {
-    let name = |number| match at.entries.value(&format!("{table}[{number}].name")) {
+/// Finds the `[[table]]` whose `key` is written at `at`, and returns its index.
+fn index_of(at: &At<'_>, table: &str, key: &str) -> Result<usize, CheckError> {
+    let name = |number| match at.entries.value(&format!("{table}[{number}].{key}")) {
         Some(Value::Text(name)) => Some(name.as_str()),
         _ => at.entries.has(&format!("{table}[{number}]")).then_some(""),
     };
@@ -78,21 +80,29 @@ fn index_of(at: &At<'_>, table: &str) -> Result<usize, CheckError> {
     }
     let refused = match nearest(written, (1..).map_while(name)) {
         Some(other) => refuse!("{path}"; "there is no {table} {written:?}"; "did you mean {other:?}?"),
-        None => refuse!("{path}"; "there is no {table} {written:?}"; "write the name of a [[{table}]]"),
+        None => refuse!("{path}"; "there is no {table} {written:?}"; "write the {key} of a [[{table}]]"),
     };
     // The mistake may be in the name that was meant, which is checked later.
-    refused.inspect_err(|refused| at.findings.borrow_mut().defer(refused, format!("{table}.name")))
+    refused.inspect_err(|refused| at.findings.borrow_mut().defer(refused, format!("{table}.{key}")))
 }
 
 /// Reads the name of a node, and returns its id.
 pub(super) fn node(at: &At<'_>) -> Result<Option<NodeId>, CheckError> {
-    let path = format!("node[{}].id", index_of(at, "node")? + 1);
+    let path = format!("node[{}].id", index_of(at, "node", "name")? + 1);
     NodeId::read(&At { path, ..*at })
 }
 
 impl Read for ServiceSet {
     fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
-        at.elements().map(|name| index_of(&name, "service")).collect::<Result<_, _>>().map(Some)
+        at.elements().map(|name| index_of(&name, "service", "name")).collect::<Result<_, _>>().map(Some)
+    }
+}
+
+impl Read for DiskSet {
+    fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
+        // More disks than a set can hold are refused with [[data]].
+        let index = |device| index_of(&device, "data", "device").map(|index| index.min(DATA_DISKS_MAX));
+        at.is_written().then(|| at.elements().map(index).collect()).transpose()
     }
 }
 
@@ -102,8 +112,9 @@ impl Read for Kind {
     fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
         let kind = at.part("kind");
         let kind = kind.needed()?;
-        for (other, keys) in KEYS.iter().filter(|(other, _)| *other != kind) {
-            if let Some(At { path, .. }) = keys.iter().map(|key| at.part(key)).find(At::is_written) {
+        let is_foreign = |key: &&&str| !KEYS.iter().any(|(own, keys)| *own == kind && keys.contains(key));
+        for (other, keys) in KEYS {
+            if let Some(At { path, .. }) = keys.iter().filter(is_foreign).map(|key| at.part(key)).find(At::is_written) {
                 return refuse!(
                     "{path}";
                     "this key belongs to kind = {other:?}, and kind is {kind:?}";
@@ -122,11 +133,33 @@ impl Read for Kind {
             },
             "address" => address(&at.part("address"), &at.part("interface"))?,
             "unit" => Kind::Unit(needed(&at.part("unit"))?),
-            "agent" => Kind::Agent { agent: needed(&at.part("agent"))?, parameters: list(&at.part("parameters"))? },
+            "agent" => Kind::Agent {
+                agent: needed(&at.part("agent"))?,
+                name: Read::read(&at.part("name"))?.unwrap_or_default(),
+                parameters: list(&at.part("parameters"))?,
+            },
             "program" => Kind::Program(command(&at.part("program"), &at.part("arguments"))?),
+            "requires" => Kind::Requires(required(at)?),
             _ => Kind::Port(needed(&at.part("port"))?),
         }))
     }
+}
+
+fn required(at: &At<'_>) -> Result<Required, CheckError> {
+    let [directory, file_system, unit] = ["directory", "type", "unit"].map(|key| at.part(key));
+    if !unit.is_written() {
+        let file_system = Read::read(&file_system)?.unwrap_or_default();
+        return Ok(Required::Mount { directory: needed(&directory)?, file_system });
+    }
+    if directory.is_written() || file_system.is_written() {
+        let path = &unit.path;
+        return refuse!(
+            "{path}";
+            "one resource requires either a mount point or a unit";
+            "give it a [[service.resource]] of its own"
+        );
+    }
+    needed(&unit).map(Required::Unit)
 }
 
 fn needed<T: Read>(at: &At<'_>) -> Result<T, CheckError> {

@@ -2,11 +2,11 @@
 
 use core::fmt::Display;
 
-use super::{Kind, Resource, Service, overlap};
+use super::{Kind, Required, Resource, Service, overlap};
 use crate::base::limits::ALL_RESOURCES_MAX;
 use crate::config::program::{self, printable};
 use crate::config::refusal::{CheckError, Report, bad_name, refuse};
-use crate::config::{Cluster, is_unicast, mount};
+use crate::config::{Cluster, device, is_unicast, mount};
 
 /// The types of systemd units that can be started and stopped.
 const UNIT_TYPES: [&str; 6] = ["service", "socket", "target", "timer", "path", "mount"];
@@ -29,12 +29,12 @@ pub(in crate::config) fn check(cluster: &Cluster, report: &mut dyn Report) {
         if service.resources.is_empty() && report.trusts(&format_args!("service[{at}].resource")) {
             report.note(refuse!("service[{at}]"; "the service has no resource"; "add a [[service.resource]] below it"));
         }
-        for (index, Resource { ref kind, trust_stop, .. }) in service.resources.iter().enumerate() {
-            let path = format_args!("service[{at}].resource[{}]", index + 1);
-            if trust_stop && !matches!(kind, Kind::Agent { .. } | Kind::Program(_)) {
-                report.note(refuse!("{path}.trust_stop"; "only an agent or a program has a stop action that could be \
-                    trusted"; "remove it"));
-            }
+        if report.trusts(&"data") {
+            report.note(disks(at, &service, cluster));
+        }
+        for (index, whole) in service.resources.iter().enumerate() {
+            let (path, kind) = (format_args!("service[{at}].resource[{}]", index + 1), &whole.kind);
+            report.note(options(&path, &whole));
             report.note(overlap::with_cluster(&path, kind, cluster));
             let outcome = resource(&path, kind, cluster, report);
             report.note(outcome);
@@ -43,6 +43,37 @@ pub(in crate::config) fn check(cluster: &Cluster, report: &mut dyn Report) {
         for other in cluster.services.iter().take(at - 1) {
             report.note(overlap::between_services(at, &service, &other));
         }
+    }
+}
+
+/// Refuses the keys that mean nothing for this kind of resource.
+fn options(path: &dyn Display, resource: &Resource) -> Result<(), CheckError> {
+    let Resource { kind, trust_stop, exclusive, monitor_link, .. } = resource;
+    let is_script = matches!(kind, Kind::Agent { .. } | Kind::Program(_));
+    if *trust_stop && !is_script {
+        refuse!("{path}.trust_stop"; "only an agent or a program has a stop action that could be trusted"; "remove it")
+    } else if exclusive.is_some() && !is_script && !matches!(kind, Kind::Unit(_)) {
+        refuse!("{path}.exclusive"; "only an agent, a program or a unit has this choice"; "remove it")
+    } else if monitor_link.is_some() && !matches!(kind, Kind::Address { .. }) {
+        refuse!("{path}.monitor_link"; "only an address has a link"; "remove it")
+    } else {
+        Ok(())
+    }
+}
+
+/// Rule S6, as far as names tell. The probe and the start of a resource look at the devices themselves.
+fn disks(at: usize, service: &Service, cluster: &Cluster) -> Result<(), CheckError> {
+    let Some(disks) = service.disks else { return Ok(()) };
+    if disks.last() >= Some(cluster.data.len()) {
+        return refuse!("service[{at}].disks"; "there is no such disk"; "write the device of a [[data]]");
+    }
+    let is_mounted = |disk: &str| {
+        service.kinds().any(|kind| matches!(&kind, Kind::Mount { device, .. } if device::overlap(device, disk)))
+    };
+    let mut others = cluster.data.iter().enumerate().filter(|(index, _)| !disks.contains(*index));
+    match others.find_map(|(_, disk)| is_mounted(&disk.device).then_some(&disk.device)) {
+        Some(disk) => refuse!("service[{at}].disks"; "the service mounts {disk}, which is not listed"; "add it"),
+        None => Ok(()),
     }
 }
 
@@ -96,11 +127,24 @@ fn placement(at: usize, service: &Service, cluster: &Cluster, report: &mut dyn R
             nodes = [\"...\"] with the preferred node first"));
     }
     let count = cluster.services.iter().count();
-    if service.apart_from.iter().any(|index| index + 1 == at || index >= count) {
-        report.note(
-            refuse!("service[{at}].apart_from"; "it can only name other services"; "remove the service's own name"),
+    for (key, others) in [("apart_from", service.apart_from), ("prefer_apart_from", service.prefer_apart_from)] {
+        if others.iter().any(|index| index + 1 == at || index >= count) {
+            report.note(
+                refuse!("service[{at}].{key}"; "it can only name other services"; "remove the service's own name"),
+            );
+        }
+    }
+}
+
+fn mount_type(path: &dyn Display, file_system: &str) -> Result<(), CheckError> {
+    if !file_system.is_empty() && (!is_word(file_system, "-_.") || file_system == "auto") {
+        return refuse!(
+            "{path}.type";
+            "{file_system:?} is not a type of file system";
+            "write one such as \"ext4\", or remove the line to have it detected"
         );
     }
+    Ok(())
 }
 
 /// Mistakes that do not end the check of the resource go to `report`.
@@ -123,11 +167,7 @@ fn resource(key_path: &dyn Display, kind: &Kind, cluster: &Cluster, report: &mut
             }
             report.note(mount::directory(key_path, directory));
             report.note(mount::common_options(key_path, options));
-            if !file_system.is_empty() && (!is_word(file_system, "-_.") || file_system == "auto") {
-                report
-                    .note(refuse!("{key_path}.type"; "{file_system:?} is not a type of file system"; "write one such \
-                    as \"ext4\", or remove the line to have it detected"));
-            }
+            report.note(mount_type(key_path, file_system));
             match items(remove).find(|path| !printable(path) || !mount::is_plain(path)) {
                 Some(path) => {
                     refuse!(
@@ -167,8 +207,15 @@ fn resource(key_path: &dyn Display, kind: &Kind, cluster: &Cluster, report: &mut
                 _ => Ok(()),
             }
         }
-        Kind::Unit(name) => unit(key_path, name),
-        Kind::Agent { agent: name, parameters } => agent(key_path, name, parameters),
+        Kind::Requires(Required::Mount { directory, file_system }) => {
+            report.note(mount::directory(key_path, directory));
+            mount_type(key_path, file_system)
+        }
+        Kind::Unit(name) | Kind::Requires(Required::Unit(name)) => unit(key_path, name),
+        Kind::Agent { name, .. } if !name.is_empty() && !is_word(name, "-_.") => {
+            refuse!("{key_path}.name"; "{name:?} is not a valid name"; "use letters, digits, '-', '_' and '.'")
+        }
+        Kind::Agent { agent: name, parameters, .. } => agent(key_path, name, parameters),
         Kind::Program(argv) => program::check(&format_args!("{key_path}.program"), argv),
         Kind::Lvm(_) | Kind::Port(_) => Ok(()),
     }

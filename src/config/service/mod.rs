@@ -106,6 +106,8 @@ pub enum Kind {
     Agent {
         /// Provider and type, as in `heartbeat:apache`.
         agent: String<PATH_BYTES_MAX>,
+        /// The name of its instance; empty: that of the service, and its position there.
+        name: String<NAME_BYTES_MAX>,
         /// `name=value` pairs, separated by NULs.
         parameters: String<PARAMETERS_BYTES_MAX>,
     },
@@ -114,6 +116,22 @@ pub enum Kind {
     Program(String<COMMAND_BYTES_MAX>),
     /// A TCP port that accepts connections while the service runs, for a load balancer's probe.
     Port(u16),
+    /// Something that every node has, and that is only checked.
+    Requires(Required),
+}
+
+/// What a service can require of its node (rule S10).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Required {
+    /// A mounted file system.
+    Mount {
+        /// The mount point, as the mount table names it.
+        directory: String<PATH_BYTES_MAX>,
+        /// Its type; empty: any.
+        file_system: String<NAME_BYTES_MAX>,
+    },
+    /// An active systemd unit.
+    Unit(String<PATH_BYTES_MAX>),
 }
 
 /// Do the two addresses agree in their first `prefix` bits?
@@ -127,11 +145,16 @@ pub fn in_network(ip: IpAddr, network: IpAddr, prefix: u8) -> bool {
 }
 
 impl Kind {
+    /// CRC-32C of the resource. An address is the same one with any prefix and on any interface.
+    pub fn digest(&self) -> u32 {
+        if let Kind::Address { address, .. } = self { digest(address) } else { digest(self) }
+    }
+
     /// The name under which a node must allow the resource, if it can run code. A mount can, by covering a system
     /// directory.
     pub fn approval(&self) -> Option<&str> {
         match self {
-            Kind::Lvm(_) | Kind::Address { .. } | Kind::Port(_) => None,
+            Kind::Lvm(_) | Kind::Address { .. } | Kind::Port(_) | Kind::Requires(_) => None,
             Kind::Mount { directory: name, .. } | Kind::Unit(name) | Kind::Agent { agent: name, .. } => Some(name),
             Kind::Program(argv) => argv.split('\0').next(),
         }
@@ -147,6 +170,7 @@ impl Kind {
             Kind::Agent { .. } => "agent",
             Kind::Program(_) => "program",
             Kind::Port(_) => "port",
+            Kind::Requires(_) => "requires",
         }
     }
 

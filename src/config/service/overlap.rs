@@ -3,11 +3,11 @@
 
 use core::fmt::Display;
 
-use super::{Kind, Service};
-use crate::config::Cluster;
+use super::{Kind, Required, Service};
 use crate::config::device::{is_in_group, overlap};
 use crate::config::mount::is_below;
 use crate::config::refusal::{CheckError, refuse};
+use crate::config::{Cluster, Probe};
 
 /// Checks a resource against the disks, mounts and addresses that nodes use whether or not they own the service.
 pub(super) fn with_cluster(path: &dyn Display, kind: &Kind, cluster: &Cluster) -> Result<(), CheckError> {
@@ -54,6 +54,18 @@ pub(super) fn with_cluster(path: &dyn Display, kind: &Kind, cluster: &Cluster) -
                     "write an address that no machine has"
                 );
             }
+            let mut heuristics = cluster.qdisk.iter().flat_map(|qdisk| &qdisk.heuristics);
+            if heuristics.any(|heuristic| match heuristic.probe {
+                Probe::Ping(ip) => ip == *address,
+                Probe::Tcp(target) => target.ip() == *address,
+                _ => false,
+            }) {
+                return refuse!(
+                    "{path}.address";
+                    "{address} is the machine that a [[qdisk.heuristic]] tests";
+                    "write an address that no machine has"
+                );
+            }
         }
         _ => {}
     }
@@ -72,6 +84,13 @@ pub(super) fn within_service(
                 "{path}.{key}";
                 "resource[{at}] of this service already uses this {key}";
                 "remove one of the two"
+            );
+        }
+        if matches!(kind, Kind::Requires(_)) && !matches!(other, Kind::Requires(_)) {
+            return refuse!(
+                "{path}";
+                "resource[{at}] would start without what the service requires";
+                "move this [[service.resource]] before the other one"
             );
         }
         if let Some(inner) = contains(kind, &other) {
@@ -120,8 +139,17 @@ fn same(one: &Kind, other: &Kind) -> Option<&'static str> {
         (Kind::Mount { device: a, .. }, Kind::Mount { device: b, .. }) if overlap(a, b) => Some("device"),
         (Kind::Mount { directory: a, .. }, Kind::Mount { directory: b, .. }) if a == b => Some("directory"),
         (Kind::Address { address: a, .. }, Kind::Address { address: b, .. }) if a == b => Some("address"),
+        // Any number of services may require the same thing, but none may start and stop it.
+        (Kind::Requires(required), own) | (own, Kind::Requires(required)) => match (required, own) {
+            (Required::Unit(a), Kind::Unit(b)) if a == b => Some("unit"),
+            (Required::Mount { directory: a, .. }, Kind::Mount { directory: b, .. }) if a == b || is_below(a, b) => {
+                Some("directory")
+            }
+            _ => None,
+        },
+        (Kind::Agent { name: a, .. }, Kind::Agent { name: b, .. }) if a == b && !a.is_empty() => Some("name"),
         // The order of parameters means nothing, and none is listed twice.
-        (Kind::Agent { agent: a, parameters: ours }, Kind::Agent { agent: b, parameters: theirs }) => {
+        (Kind::Agent { agent: a, parameters: ours, .. }, Kind::Agent { agent: b, parameters: theirs, .. }) => {
             let is_theirs = |pair| theirs.split('\0').any(|other| other == pair);
             (a == b && ours.len() == theirs.len() && ours.split('\0').all(is_theirs)).then_some("agent")
         }

@@ -201,6 +201,14 @@ pub fn units(path: &Path) -> Vec<PathBuf> {
     found
 }
 
+/// The sectors that the device with this `dev_t` has read and written so far (Documentation/block/stat.rst).
+pub fn sectors_moved(number: u64) -> Option<(u64, u64)> {
+    let path = format!("/sys/dev/block/{}:{}/stat", rustix::fs::major(number), rustix::fs::minor(number));
+    let counters = fs::read_to_string(path).ok()?;
+    let field = |index| counters.split_ascii_whitespace().nth(index)?.parse().ok();
+    field(2).zip(field(6))
+}
+
 /// True if the kernel has removed this device, or all that it is stacked on. `path` has the kernel's name for it, which
 /// no other device gets while this one is open. A disk that returns is a new device.
 pub fn is_removed(path: &Path) -> bool {

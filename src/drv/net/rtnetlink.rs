@@ -1,7 +1,8 @@
-//! A minimal rtnetlink client for interfaces and their addresses, for images without `ip`.
+//! A minimal rtnetlink client for interfaces, addresses and routes, for images without `ip`.
 
 use std::io;
 use std::net::IpAddr;
+use std::ops::DerefMut;
 use std::os::fd::OwnedFd;
 
 use rustix::net::netlink::SocketAddrNetlink;
@@ -21,6 +22,14 @@ const RTM_GETLINK: u16 = 18;
 const RTM_NEWADDR: u16 = 20;
 const RTM_DELADDR: u16 = 21;
 const RTM_GETADDR: u16 = 22;
+const RTM_NEWROUTE: u16 = 24;
+const RTM_GETROUTE: u16 = 26;
+const RTA_OIF: u16 = 4;
+const RTA_GATEWAY: u16 = 5;
+const RTA_PREFSRC: u16 = 7;
+const RT_TABLE_MAIN: u8 = 254;
+const RTN_UNICAST: u8 = 1;
+const RTNH_F_ONLINK: u32 = 4;
 const IFLA_ADDRESS: u16 = 1;
 const IFLA_IFNAME: u16 = 3;
 const IFLA_MASTER: u16 = 10;
@@ -40,6 +49,7 @@ const AF_INET: u8 = 2;
 const AF_INET6: u8 = 10;
 const HEADER_BYTES: usize = 16;
 const IFINFOMSG_BYTES: usize = 16;
+const RTMSG_BYTES: usize = 12;
 const IFADDRMSG_BYTES: usize = 8;
 
 /// A request under construction.
@@ -113,7 +123,12 @@ pub struct Assigned {
 
 /// All interfaces of this network namespace.
 pub fn links() -> io::Result<Vec<Link>> {
-    dump(RTM_GETLINK, IFINFOMSG_BYTES, |message| {
+    links_where(usize::MAX, &|_| true)
+}
+
+/// The first `most` interfaces that pass the test. The agent has no room for all those of a large machine.
+pub fn links_where(most: usize, test: &dyn Fn(&Link) -> bool) -> io::Result<Vec<Link>> {
+    dump(RTM_GETLINK, IFINFOMSG_BYTES, most, test, |message| {
         let attributes = message.get(IFINFOMSG_BYTES..)?;
         let name = String::from_utf8_lossy(find(attributes, IFLA_IFNAME)?.strip_suffix(&[0])?).into_owned();
         let mac = |kind| find(attributes, kind).and_then(|mac| mac.try_into().ok());
@@ -128,27 +143,82 @@ pub fn links() -> io::Result<Vec<Link>> {
 
 /// All addresses of this network namespace.
 pub fn addresses() -> io::Result<Vec<Assigned>> {
-    dump(RTM_GETADDR, IFADDRMSG_BYTES, |message| {
-        let (&[family, prefix, flags, ..], attributes) = message.split_first_chunk::<IFADDRMSG_BYTES>()?;
-        let bytes = find(attributes, IFA_LOCAL).or_else(|| find(attributes, IFA_ADDRESS))?;
-        let ip = match family {
-            AF_INET => IpAddr::from(*bytes.first_chunk::<4>()?),
-            _ => IpAddr::from(*bytes.first_chunk::<16>()?),
-        };
+    addresses_where(usize::MAX, &|_| true)
+}
+
+/// The first `most` addresses that pass the test.
+pub fn addresses_where(most: usize, test: &dyn Fn(&Assigned) -> bool) -> io::Result<Vec<Assigned>> {
+    dump(RTM_GETADDR, IFADDRMSG_BYTES, most, test, |message| {
+        let (&[_, prefix, flags, ..], attributes) = message.split_first_chunk::<IFADDRMSG_BYTES>()?;
+        let ip = ip_of(find(attributes, IFA_LOCAL).or_else(|| find(attributes, IFA_ADDRESS))?)?;
         let leased = flags & (IFA_F_PERMANENT | IFA_F_DEPRECATED) == IFA_F_DEPRECATED;
         let secondary = ip.is_ipv4() && flags & IFA_F_SECONDARY != 0;
         Some(Assigned { index: u32_at(message, 4)?, ip, prefix, leased, secondary })
     })
 }
 
-/// Lists all objects of a kind. A list that has changed meanwhile may lack entries, and is read again.
-fn dump<T>(kind: u16, body_bytes: usize, parse: fn(&[u8]) -> Option<T>) -> io::Result<Vec<T>> {
+/// A unicast route.
+pub struct Route {
+    /// It is a default route of the main table.
+    pub is_default: bool,
+    /// Index of its interface; `None` if it has several.
+    pub index: Option<u32>,
+    /// The next hop.
+    pub gateway: Option<IpAddr>,
+    /// The address from which the machine sends on it. The kernel deletes an IPv4 route together with that address.
+    pub source: Option<IpAddr>,
+    message: Vec<u8>,
+}
+
+impl Route {
+    /// Adds the route with this source, in place of any other to the same network with the same metric.
+    pub fn replace(&self, source: IpAddr) -> io::Result<()> {
+        let (head, attributes) = self.message.split_at(RTMSG_BYTES);
+        let mut start = header(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE);
+        put(&mut start, &head[..8]);
+        // The other flags tell the state of the link, and are refused in a request.
+        put(&mut start, &(u32_at(head, 8).unwrap_or(0) & RTNH_F_ONLINK).to_ne_bytes());
+        let mut end = Request::new();
+        // Of two attributes of one kind, the kernel takes the last.
+        ip_attribute(&mut end, RTA_PREFSRC, source);
+        exchange(&finish([&start, attributes, &end].concat()))
+    }
+}
+
+/// The first `most` routes that pass the test. Of those to one network, the preferred one comes first.
+pub fn routes_where(most: usize, test: &dyn Fn(&Route) -> bool) -> io::Result<Vec<Route>> {
+    dump(RTM_GETROUTE, RTMSG_BYTES, most, test, |message| {
+        let (&[_, prefix, _, _, table, _, _, kind, ..], attributes) = message.split_first_chunk::<RTMSG_BYTES>()?;
+        (kind == RTN_UNICAST).then(|| Route {
+            is_default: prefix == 0 && table == RT_TABLE_MAIN,
+            index: find(attributes, RTA_OIF).and_then(|bytes| u32_at(bytes, 0)),
+            gateway: find(attributes, RTA_GATEWAY).and_then(ip_of),
+            source: find(attributes, RTA_PREFSRC).and_then(ip_of),
+            message: message.into(),
+        })
+    })
+}
+
+fn ip_of(bytes: &[u8]) -> Option<IpAddr> {
+    <[u8; 4]>::try_from(bytes).map(IpAddr::from).or(<[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
+}
+
+/// Lists objects of a kind. A list that has changed meanwhile may lack entries, and is read again.
+fn dump<T>(
+    kind: u16,
+    body_bytes: usize,
+    most: usize,
+    test: &dyn Fn(&T) -> bool,
+    parse: fn(&[u8]) -> Option<T>,
+) -> io::Result<Vec<T>> {
     let mut request = header(kind, NLM_F_DUMP);
     put(&mut request, &[0; IFINFOMSG_BYTES][..body_bytes]);
     let request = finish(request);
     loop {
         let mut found = Vec::new();
-        if read_dump(&send(&request)?, &mut |message| found.extend(parse(message)))? {
+        if read_dump(&send(&request)?, &mut |message| {
+            found.extend(parse(message).filter(|it| found.len() < most && test(it)))
+        })? {
             return Ok(found);
         }
     }
@@ -209,17 +279,16 @@ fn with_address(mut request: Request, index: u32, ip: IpAddr, prefix: u8) -> Req
     // Disable duplicate address detection, which would keep an IPv6 address tentative while the cluster waits for it.
     put(&mut request, &[family, prefix, IFA_F_NODAD, 0]);
     put(&mut request, &index.to_ne_bytes());
-    match ip {
-        IpAddr::V4(v4) => {
-            attribute(&mut request, IFA_LOCAL, &v4.octets());
-            attribute(&mut request, IFA_ADDRESS, &v4.octets());
-        }
-        IpAddr::V6(v6) => {
-            attribute(&mut request, IFA_LOCAL, &v6.octets());
-            attribute(&mut request, IFA_ADDRESS, &v6.octets());
-        }
-    }
+    ip_attribute(&mut request, IFA_LOCAL, ip);
+    ip_attribute(&mut request, IFA_ADDRESS, ip);
     finish(request)
+}
+
+fn ip_attribute(request: &mut Request, kind: u16, ip: IpAddr) {
+    match ip {
+        IpAddr::V4(v4) => attribute(request, kind, &v4.octets()),
+        IpAddr::V6(v6) => attribute(request, kind, &v6.octets()),
+    }
 }
 
 fn header(kind: u16, flags: u16) -> Request {
@@ -242,7 +311,7 @@ fn put(request: &mut Request, bytes: &[u8]) {
     request.extend_from_slice(bytes).expect("four attributes of 16 bytes fit 128 bytes");
 }
 
-fn finish(mut request: Request) -> Request {
+fn finish<R: DerefMut<Target = [u8]>>(mut request: R) -> R {
     let length = request.len() as u32;
     request[..4].copy_from_slice(&length.to_ne_bytes());
     request

@@ -2,12 +2,12 @@
 
 use core::fmt::{self, Display, Formatter, from_fn};
 
-use super::{Age, Errno, Plain, WithNames};
+use super::{Age, Disk, Errno, Plain, WithNames};
 use crate::base::directives::{Amendment, ServiceRequest, Verb};
 use crate::base::service::{Failure, Fault, Obstacle, Operation, State};
 use crate::base::{NodeId, NodeSet, ServiceId};
 use crate::cluster::trace::ServiceEvent;
-use crate::config::service::Kind;
+use crate::config::service::{Kind, Required};
 use crate::ui::request::verb_name;
 use crate::ui::snapshot::Snapshot;
 
@@ -51,12 +51,23 @@ impl Display for Plain<&Kind> {
             Kind::Agent { agent, .. } => write!(f, "agent {agent}"),
             Kind::Program(command) => write!(f, "program {}", command.split('\0').next().unwrap_or_default()),
             Kind::Port(port) => write!(f, "port {port}"),
+            Kind::Requires(Required::Mount { directory: name, .. } | Required::Unit(name)) => {
+                write!(f, "required {name}")
+            }
         }
     }
 }
 
 fn kind_of(snapshot: &Snapshot<'_>, id: ServiceId, resource: u8) -> Option<Kind> {
     snapshot.agent.cluster.services.get(id)?.kinds().nth(resource.into())
+}
+
+/// A resource of a service, by its number if the configuration does not have it.
+pub fn resource_name(snapshot: &Snapshot<'_>, id: ServiceId, resource: u8) -> impl Display {
+    from_fn(move |f| match &kind_of(snapshot, id, resource) {
+        Some(kind) => Plain(kind).fmt(f),
+        None => write!(f, "resource {}", usize::from(resource) + 1),
+    })
 }
 
 /// The words and the remedy for a fault that has a meaning of its own for this kind of resource.
@@ -86,10 +97,7 @@ impl Display for WithNames<'_, (ServiceId, Failure)> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let WithNames(snapshot, (id, Failure { resource, operation, fault })) = *self;
         let kind = kind_of(snapshot, id, resource);
-        match &kind {
-            Some(kind) => Plain(kind).fmt(f)?,
-            None => write!(f, "resource {}", usize::from(resource) + 1)?,
-        }
+        resource_name(snapshot, id, resource).fmt(f)?;
         f.write_str(match operation {
             Operation::Probe => " is not usable",
             Operation::Start => " did not start",
@@ -110,7 +118,7 @@ impl Display for Plain<Fault> {
             Fault::Exit(code @ 129..=192) => return write!(f, "killed by signal {}", code - 128),
             Fault::Exit(code) => return write!(f, "exit code {code}"),
             Fault::Errno(errno) => return Plain(Errno(errno.into())).fmt(f),
-            Fault::NotRunning => "not active",
+            Fault::NotRunning | Fault::Inactive => "not active",
             Fault::NotInstalled => "not installed",
             Fault::Misconfigured => "misconfigured",
             Fault::NoDevice => "no such device",
@@ -119,6 +127,9 @@ impl Display for Plain<Fault> {
             Fault::Busy => "in use",
             Fault::NoLink => "no link to its network",
             Fault::Io => "I/O error",
+            Fault::NotMounted => "not mounted",
+            Fault::Upgrading => "stopped while packages are installed",
+            Fault::Upgraded => "upgraded by a package",
         })
     }
 }
@@ -141,6 +152,10 @@ pub fn remedy(snapshot: &Snapshot<'_>, id: ServiceId, failure: Failure) -> &'sta
         (Fault::Busy, _) => "end the process that uses it, see `events` there",
         (Fault::NoLink, _) => "check the address for a typo, then the interface and its cable",
         (Fault::Io, _) => "see `dmesg` there, and check the disk and the paths to it",
+        (Fault::NotMounted, _) => "mount it there",
+        (Fault::Inactive, _) => "start and enable it there",
+        (Fault::Upgrading, _) => "it is started when they are, or after two minutes",
+        (Fault::Upgraded, _) => "it is restarted for that",
     }
 }
 
@@ -162,11 +177,15 @@ impl Display for WithNames<'_, (ServiceId, NodeSet, Obstacle)> {
             Obstacle::Booting => "still booting; if this persists, see `status` and quorate-services.service there",
             Obstacle::ShuttingDown => "shutting down or leaving, or quorate-services.service was stopped",
             Obstacle::OldConfig => {
-                "a service of the previous configuration is still active; see `events` there, thaw \
-                it if it is frozen, or `fence` that node if it is stuck"
+                let all = snapshot.agent.services.overview.iter().flat_map(|overview| overview.all_outdated());
+                let old = all.filter(|(node, _)| nodes.contains(*node)).last().map_or(id, |(_, (old, _))| old);
+                return write!(f, "{} is still active there as it was configured before", WithNames(snapshot, old));
             }
-            Obstacle::StoppedHere => "stopped there by an operator while it had no quorum",
-            Obstacle::NoDisk => "it has no data disk, or one does not answer; see `keys` there",
+            Obstacle::StoppedHere => "stopped there by an operator while the cluster could not agree on that",
+            Obstacle::NoDisk(disk) => {
+                let disk = WithNames(snapshot, Disk(disk));
+                return write!(f, "it has no {disk}, or gets no answer from it; see `keys` there");
+            }
             Obstacle::Failed(failure) => {
                 return write!(f, "{}; {}", WithNames(snapshot, (id, failure)), remedy(snapshot, id, failure));
             }
@@ -185,7 +204,7 @@ pub const fn obstacle_kind(obstacle: Obstacle) -> &'static str {
         Obstacle::ShuttingDown => "shutting-down",
         Obstacle::OldConfig => "old-config",
         Obstacle::StoppedHere => "stopped-here",
-        Obstacle::NoDisk => "no-disk",
+        Obstacle::NoDisk(_) => "no-disk",
         Obstacle::Failed(_) => "failed",
     }
 }
@@ -237,6 +256,19 @@ impl Display for WithNames<'_, ServiceEvent> {
                 name(id),
                 on(node)
             ),
+            ServiceEvent::Found(id, node, resource) => write!(
+                f,
+                "ALARM: {} of service {} is active on {}, where the cluster has not started it. See `services`.",
+                resource_name(snapshot, id, resource),
+                name(id),
+                on(node)
+            ),
+            ServiceEvent::Overdue(id, resource) => write!(
+                f,
+                "ALARM: {} of service {} is past its time limit. It goes on while the disk makes progress.",
+                resource_name(snapshot, id, resource),
+                name(id)
+            ),
             ServiceEvent::GaveUp(id, pause_ms) => write!(
                 f,
                 "ALARM: this node gives up service {}, and does not try it again for {}. See `services`.",
@@ -256,6 +288,12 @@ impl Display for WithNames<'_, ServiceEvent> {
                     on(request.node.unwrap_or(by)),
                     name(request.service)
                 ),
+                Verb::Pin => write!(
+                    f,
+                    "ALARM: service {} stays on {}, which could not stop it, and is started there again.",
+                    name(request.service),
+                    on(request.node.unwrap_or(by))
+                ),
                 Verb::Conflict => write!(
                     f,
                     "ALARM: service {} is active on several nodes; stopping it on all. `services` says what to do.",
@@ -274,7 +312,10 @@ impl Display for WithNames<'_, ServiceEvent> {
     }
 }
 
-/// True for failures that neither another attempt nor another node can mend.
+/// True for failures that need an operator.
 pub const fn needs_repair(failure: Failure) -> bool {
-    matches!(failure.fault, Fault::Damaged | Fault::NotFenced)
+    matches!(
+        (failure.fault, failure.operation),
+        (Fault::Damaged | Fault::NotFenced, _) | (Fault::Busy, Operation::Probe)
+    )
 }

@@ -6,6 +6,7 @@ use super::disks::{RemoveKey, SlotRefused};
 use super::{Age, Disk, LostSlots, Plain, WithNames, first_mismatch};
 use crate::cluster::status::{Stage, Waiting};
 use crate::cluster::trace::DrainWait;
+use crate::disk::NodeFlags;
 
 /// One word for the reason why the node waits.
 pub const fn waiting_kind(waiting: &Waiting) -> &'static str {
@@ -67,6 +68,9 @@ impl Display for WithNames<'_, Waiting> {
                 if missing.is_empty() {
                     return f.write_str("`votes` shows which do not count");
                 }
+                if qdisk.is_some() && !snapshot.status.flags.contains(NodeFlags::SCORE_OK) {
+                    f.write_str("This node's score is too low for the quorum disk's votes: see `heuristics`. ")?;
+                }
                 write!(f, "Start or reconnect {}", WithNames(snapshot, missing))?;
                 match qdisk.filter(|qdisk| !qdisk.usable && have + u32::from(qdisk.votes) >= need) {
                     Some(_) => f.write_str(", or repair the quorum disk: see `qdisk`"),
@@ -127,7 +131,11 @@ impl Display for WithNames<'_, Waiting> {
                 None => write!(f, "its slot on the quorum disk: {}", SlotRefused { shares_lun }),
             },
             Waiting::DataDisk { disk: index } => {
-                write!(f, "{}, which does not answer. Check that it is still attached", disk(index))
+                write!(f, "{}, which does not answer. Check that it is still attached", disk(index))?;
+                match snapshot.agent.cluster.data.len() {
+                    1 => Ok(()),
+                    _ => f.write_str(". If it is lost for good, remove it from [[data]] and run `quorate setup`"),
+                }
             }
             Waiting::TargetRefused { disk: index, why } => write!(f, "{}, {}", disk(index), Plain(why)),
             Waiting::ForeignKey { disk: index, key } => write!(

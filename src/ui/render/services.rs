@@ -11,10 +11,12 @@ use super::super::snapshot::Snapshot;
 use super::super::wrap::Wrap;
 use super::ids;
 use crate::base::directives::Flags;
+use crate::base::service::State;
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     let Some(width) = rows(snapshot).map(|row| row.name().len().max("Service".len())).max() else {
-        return writeln!(out, "No services: the configuration has no [[service]].");
+        writeln!(out, "No services: the configuration has no [[service]].")?;
+        return notes::outdated(snapshot, false, &mut |note| writeln!(out, "{note}."));
     };
     writeln!(out, "{:width$}  {:8}  Owner", "Service", "State")?;
     for row in rows(snapshot) {
@@ -33,6 +35,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
         )?;
     }
     rows(snapshot).try_for_each(|row| notes::write(&row, out))?;
+    notes::outdated(snapshot, false, &mut |note| writeln!(out, "{note}."))?;
     if let Some(first) = snapshot.drained().first() {
         let drained = WithNames(snapshot, snapshot.drained());
         writeln!(out, "Drained: {drained}. `undrain {}` lets it run services again.", snapshot.name(first))?;
@@ -93,6 +96,16 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
     json.flag("quorate", snapshot.status.quorate)?;
     json.list("drained", |list| ids(snapshot.drained(), list))?;
     json.maybe_text("pending", snapshot.agent.services.pending.map(|request| WithNames(snapshot, request)))?;
+    json.list("outdated", |list| {
+        let mut all = snapshot.agent.services.overview.iter().flat_map(|overview| overview.all_outdated());
+        all.try_for_each(|(node, (id, state))| {
+            list.object("", |json| {
+                json.text("name", WithNames(snapshot, id))?;
+                json.text("node", name(node))?;
+                json.flag("stuck", state == State::Stuck)
+            })
+        })
+    })?;
     json.list("services", |list| {
         rows(snapshot).try_for_each(|row| {
             list.object("", |json| {
@@ -100,6 +113,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                 json.text("state", row.condition().as_str())?;
                 json.maybe_text("owner", row.owner().map(name))?;
                 json.list("holders", |list| ids(row.holders(), list))?;
+                json.list("strays", |list| ids(row.strays(), list))?;
                 json.list("tainted", |list| ids(row.tainted(), list))?;
                 json.maybe_text("next", row.next().map(name))?;
                 json.flag("enabled", row.is_enabled())?;

@@ -9,6 +9,7 @@ use super::super::messages::services::some_nodes;
 use super::super::messages::{
     Age, Count, Disk, LostSlots, Now, RemoveKey, WithNames, phase, qdisk_trouble, stage, waiting_kind,
 };
+use super::super::services::notes;
 use super::super::services::row::rows;
 use super::super::snapshot::{Leaving, Snapshot};
 use super::super::wrap::Wrap;
@@ -152,7 +153,16 @@ fn alarms(snapshot: &Snapshot<'_>, mut emit: impl FnMut(fmt::Arguments<'_>) -> f
              which lets systemd start the agent, and reboot this node"
         ))?;
     }
+    notes::outdated(snapshot, true, &mut |note| emit(format_args!("service {note}")))?;
     for row in rows(snapshot) {
+        let strays = row.nodes_with(|report| report.is_stray() && report.is_certain());
+        if row.is_enabled() && !strays.is_empty() {
+            emit(format_args!(
+                "service {} has a stray copy on {}. See `services`",
+                row.name(),
+                some_nodes(snapshot, strays)
+            ))?;
+        }
         for node in row.tainted().iter().filter(|node| row.stranded(*node).is_some()) {
             emit(format_args!(
                 "after a disk fault, service {} can neither run on {} nor leave it without a reset. See `services`",

@@ -9,8 +9,9 @@ use crate::base::{NodeId, ServiceId};
 use crate::cluster::requests::RequestRefused;
 use crate::cluster::services::{StuckNotReset, TaintedNotReset};
 use crate::cluster::status::Stage;
-use crate::ui::messages::services::{remedy, some_nodes};
+use crate::ui::messages::services::{remedy, resource_name, some_nodes};
 use crate::ui::messages::{Age, Plain, WithNames};
+use crate::ui::snapshot::Snapshot;
 
 /// At most this many different obstacles are shown for a service, so that the answer fits its buffer.
 pub const OBSTACLES_MAX: usize = 6;
@@ -28,6 +29,7 @@ pub fn write(row: &Row<'_>, out: &mut dyn Write) -> fmt::Result {
     let mut obstacles = row.obstacles().filter(|(_, obstacle)| all || !is_normal(*obstacle));
     for (nodes, obstacle) in obstacles.by_ref().take(OBSTACLES_MAX) {
         let cannot = match row.owner() {
+            Some(owner) if nodes.contains(owner) && row.condition() == Condition::Unchecked => "NOT CHECKED on",
             Some(owner) if nodes.contains(owner) => "in trouble on",
             Some(_) => "cannot fail over to",
             None => "cannot run on",
@@ -49,7 +51,38 @@ pub fn each(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
         _ => held(row, emit)?,
     }
     row.tainted().iter().try_for_each(|node| tainted(row, node, emit))?;
+    strays(row, emit)?;
     directive(row, emit)
+}
+
+/// Rule S2: the copies that the cluster has not started, and that do not endanger the data.
+fn strays(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
+    let nodes = row.nodes_with(|report| report.is_stray() && report.is_certain());
+    let Some(report) = nodes.first().map(|node| row.report(node)).filter(|_| row.is_enabled()) else { return Ok(()) };
+    emit(format_args!(
+        "{} is active on {}, where the cluster has not started it{}. Stop it there, and disable it at boot. If only \
+         its status is wrong, set trust_stop.",
+        resource_name(row.snapshot, row.service.id(), report.finding.map_or(0, |finding| finding.resource)),
+        some_nodes(row.snapshot, nodes),
+        if report.failure.is_some() { " and cannot stop it, so no node can take over" } else { "" }
+    ))
+}
+
+/// Rule S8: the services that members still hold by an earlier configuration. `stuck_only`: not those that are ending.
+pub fn outdated(snapshot: &Snapshot<'_>, stuck_only: bool, emit: Emit<'_>) -> fmt::Result {
+    let all = snapshot.agent.services.overview.iter().flat_map(|overview| overview.all_outdated());
+    for (node, (id, state)) in all.take(OBSTACLES_MAX) {
+        let (name, on) = (WithNames(snapshot, id), snapshot.name(node));
+        match state {
+            State::Stuck => emit(format_args!(
+                "{name}, as it was configured before, cannot be stopped on {on}; see `events` there. If nothing of it \
+                 runs, `service forget {name}` drops it"
+            ))?,
+            _ if stuck_only => {}
+            _ => emit(format_args!("{name}, as it was configured before, has not stopped on {on} yet"))?,
+        }
+    }
+    Ok(())
 }
 
 /// Rule V7: what becomes of a service on a node whose disk has failed.
@@ -114,10 +147,10 @@ fn waiting(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
 /// The trouble of the nodes that hold the service.
 fn held(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     let (name, holders) = (row.name(), row.holders());
-    if holders.count() > 1 {
+    if row.is_doubled() {
         emit(format_args!("ACTIVE ON SEVERAL NODES: {}.", some_nodes(row.snapshot, holders)))?;
     }
-    let Some(node) = row.nodes_in(State::Stuck).first().or(row.owner()) else { return Ok(()) };
+    let Some(node) = row.stuck().first().or(row.owner()) else { return Ok(()) };
     let (report, on) = (row.report(node), row.snapshot.name(node));
     let outdated = row.outdated().contains(node);
     if let Some(failure) = report.failure.filter(|failure| row.obstacle(node) != Some(Obstacle::Failed(*failure))) {
@@ -128,12 +161,22 @@ fn held(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
         emit(format_args!("{head} on {on}{of}: {what}; {}.", remedy(row.snapshot, id, failure)))?;
     }
     match report.state {
+        _ if let Some(resource) = report.overdue => {
+            let what = resource_name(row.snapshot, row.service.id(), resource);
+            match report.state {
+                State::Starting => emit(format_args!(
+                    "{what}: still checking the file system on {on}, past its time limit. `service stop {name}` ends \
+                     that."
+                )),
+                _ => emit(format_args!("{what}: still writing its data back on {on}, past its time limit.")),
+            }
+        }
         State::Starting | State::Stopping if node == row.snapshot.status.node => {
             let busy = (row.snapshot.agent.services.busy_resource)(row.service.id());
             let Some(kind) = busy.and_then(|at| row.service.kinds().nth(at.into())) else { return Ok(()) };
             emit(format_args!("waiting for {}.", Plain(&kind)))
         }
-        State::Found => emit(format_args!(
+        State::Found if !(report.is_stray() && row.is_enabled()) => emit(format_args!(
             "active on {on}, where the cluster has not started it. `service start {name}` adopts it, and \
              `service stop {name}` stops it."
         )),
@@ -174,7 +217,11 @@ fn directive(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
         emit(format_args!("frozen: not checked, started, stopped or failed over until `service thaw {name}`."))?;
     }
     if let Some(node) = row.directive().moved_to.filter(|node| row.report(*node).state == State::Running) {
-        emit(format_args!("moved to {} by an operator, for as long as it can run there.", row.snapshot.name(node)))?;
+        let on = row.snapshot.name(node);
+        match row.has(Flags::PINNED) {
+            true => emit(format_args!("stays on {on}, which could not stop it, until `service move {name}`."))?,
+            false => emit(format_args!("moved to {on} by an operator, for as long as it can run there."))?,
+        }
     }
     let preferred = row.service.nodes.iter().take_while(|node| row.owner().is_some_and(|owner| owner != **node));
     if let Some(node) = preferred.copied().find(|node| row.service.failback && row.report(*node).give_ups > 0) {
@@ -217,7 +264,9 @@ pub fn fate(row: &Row<'_>, node: NodeId) -> Fate {
         match row.spared(node) {
             Some(StuckNotReset::PlannedStop) => Fate::Asks("this stop is not a failover"),
             Some(StuckNotReset::ResetUsed) => Fate::Asks("a node was already reset for this service"),
-            Some(StuckNotReset::HoldsFrozen) => Fate::Asks("it runs a frozen service"),
+            Some(StuckNotReset::Untried) => Fate::Asks("the service has never run as it is configured"),
+            Some(StuckNotReset::HeldElsewhere) => Fate::Asks("another node holds the service too"),
+            Some(StuckNotReset::Holds(_)) => Fate::Asks("it runs a service that is frozen or can run nowhere else"),
             None if row.next().is_none() => Fate::Asks("no other node could take over"),
             None => Fate::Reset,
         }

@@ -11,6 +11,7 @@ use crate::api::State::{Done, Failed, Waiting};
 use crate::base::directives::{Flags, ServiceRequest, Verb};
 use crate::base::service::{Obstacle, Order, State};
 use crate::base::{NodeId, NodeSet};
+use crate::cluster::services::ServiceRefused::NoDisk;
 use crate::cluster::status::Stage;
 use crate::cluster::trace::{ServiceEvent, Trace};
 use crate::ui::messages::WithNames;
@@ -28,12 +29,23 @@ pub fn answer(command: &ServiceCommand, snapshot: &Snapshot<'_>, out: &mut dyn W
     let Some(asked) = resolve(command, snapshot) else {
         return print(Failed, "The configuration has no such service or node any more.");
     };
+    if asked.verb == Verb::Forget {
+        return match services.overview.is_some_and(|overview| overview.outdated(asked.service).is_empty()) {
+            true => print(Done, "No member holds it any more."),
+            false if snapshot.agent.request_pending || services.pending.is_some() => print(Waiting, UNCONFIRMED),
+            false => print(Failed, "A stop still runs, or a mount, a volume or a process remains; see `services`."),
+        };
+    }
     let row = rows(snapshot).find(|row| row.service.id() == asked.service);
     if let Some(row) = row.as_ref().filter(|row| is_local_stop(asked, row)) {
         return match row.report(status.node).state.holds() {
             true => print(Waiting, "It is still stopping on this node."),
             false => print(Done, "It is stopped on this node. Without quorum it may still run on another."),
         };
+    }
+    let has_no_view = matches!((services.may_request)(ServiceRequest { verb: Verb::Start, ..asked }), Err(NoDisk(_)));
+    if asked.verb == Verb::Stop && has_no_view && row.as_ref().is_some_and(|row| row.holders().is_empty()) {
+        return print(Done, "It is stopped. The cluster records that when all data disks answer again.");
     }
     if snapshot.agent.request_pending || services.pending.is_some_and(|pending| is_same(asked, pending)) {
         return print(Waiting, "Waiting for the cluster to agree; see `status`.");
@@ -63,7 +75,12 @@ pub fn settled(name: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outc
         let holds_old = |other: &Row<'_>| !other.outdated().intersection(other.holders()).is_empty();
         return match rows(snapshot).filter(holds_old).find(|other| other.has(Flags::FROZEN) || stays_stuck(other)) {
             Some(blocker) => describe(Failed, &blocker, out),
-            None => describe(Waiting, &row, out),
+            None => {
+                let mut outdated = snapshot.agent.services.overview.iter().flat_map(|it| it.all_outdated());
+                let is_stuck =
+                    outdated.any(|(node, (_, state))| row.outdated().contains(node) && state == State::Stuck);
+                describe(if is_stuck { Failed } else { Waiting }, &row, out)
+            }
         };
     }
     let makes_room =
@@ -122,15 +139,19 @@ fn of_service(request: ServiceRequest, row: &Row<'_>) -> Progress {
         Verb::Thaw => Done,
         Verb::Stop if !row.has(Flags::STOPPED) || stays_stuck(row) => Failed,
         Verb::Stop => done_if(row.nodes_with(|report| report.state != State::Stopped).is_empty()),
+        _ if row.has(Flags::PINNED) && of_start(row, None) == Waiting => Waiting,
         _ if request.node.zip(row.directive().moved_to).is_some_and(|(asked, now)| asked != now) => Failed,
         // If the named node fails, the operator needs to know where the service ends up.
         _ if of_start(row, None) == Waiting => Waiting,
+        // The coordinator has given the move up.
+        _ if request.node.is_some_and(|node| Some(node) != row.owner()) && row.directive().moved_to.is_none() => Failed,
         _ => of_start(row, request.node),
     }
 }
 
 fn stays_stuck(row: &Row<'_>) -> bool {
-    row.nodes_in(State::Stuck).iter().any(|node| fate(row, node) != Fate::Reset)
+    let is_called_off = |node| row.report(node).was_well && row.obstacle(node).is_none() && !row.has(Flags::STOPPED);
+    row.stuck().iter().any(|node| fate(row, node) != Fate::Reset && !is_called_off(node))
 }
 
 /// The progress towards running on the target, or on any node.
@@ -200,6 +221,7 @@ fn describe(progress: Progress, row: &Row<'_>, out: &mut dyn Write) -> Outcome {
     match row.condition() {
         Condition::Failed => write!(out, "Service {name} has failed")?,
         Condition::Conflict => write!(out, "Service {name} is in conflict")?,
+        Condition::Unchecked => write!(out, "Service {name} is not checked")?,
         condition => write!(out, "Service {name} is {}", condition.as_str())?,
     }
     if !row.holders().is_empty() {

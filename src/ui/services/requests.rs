@@ -7,13 +7,15 @@ use super::row::{Row, rows};
 use crate::base::directives::{Flags, ServiceRequest, Verb};
 use crate::base::{NodeId, NodeSet, ServiceId};
 use crate::cluster::services::ServiceRefused;
-use crate::ui::messages::WithNames;
+use crate::ui::messages::{Disk, WithNames};
 use crate::ui::request::ServiceCommand;
 use crate::ui::snapshot::Snapshot;
 
 /// Turns the names of a command into ids. `None` if the configuration lacks one of them.
 pub fn resolve(command: &ServiceCommand, snapshot: &Snapshot<'_>) -> Option<ServiceRequest> {
     let service = match &command.service {
+        // The configuration may have removed it.
+        Some(name) if command.verb == Verb::Forget => ServiceId::of(name.as_str()),
         // A mistyped name may have the id of another service, so the name itself is looked up.
         Some(name) => Row::named(snapshot, name.as_str())?.service.id(),
         None => ServiceId::NONE,
@@ -49,6 +51,9 @@ pub fn refusal(
     let name = command.service.as_ref().map_or("", |name| name.as_str());
     let row = Row::named(snapshot, name);
     match why {
+        ServiceRefused::NotOutdated => {
+            writeln!(out, "no member is stuck with a removed or changed service `{name}`; `services` lists those.")
+        }
         _ if snapshot.agent.cluster.services.is_empty() => writeln!(out, "the configuration has no [[service]]."),
         _ if command.service.is_some() && row.is_none() => {
             writeln!(out, "the configuration has no service `{name}`; `services` lists them.")
@@ -56,6 +61,10 @@ pub fn refusal(
         ServiceRefused::Unknown => writeln!(out, "the configuration has no such node; `nodes` lists them."),
         ServiceRefused::NoQuorum => {
             writeln!(out, "this node is not in a view with quorum (see `status`). Run it on one that is.")
+        }
+        ServiceRefused::NoDisk(disk) => {
+            let disk = WithNames(snapshot, Disk(disk));
+            writeln!(out, "{disk} does not answer, and no member has all disks. Until then only `service stop` works.")
         }
         ServiceRefused::Pending => {
             writeln!(out, "the cluster has not agreed on this node's previous request yet. Retry in a moment.")
@@ -85,6 +94,12 @@ pub fn consequences(command: &ServiceCommand, snapshot: &Snapshot<'_>, f: &mut F
     let Ok(request) = check(command, snapshot) else { return Ok(()) };
     if !command.interrupts() {
         return f.write_str("This needs no confirmation.");
+    }
+    if request.verb == Verb::Forget {
+        return f.write_str(
+            "A script that cannot prove its stop will count as stopped. DANGER: if its daemon is still running, \
+             another node may start a second one.",
+        );
     }
     let Some(row) = rows(snapshot).find(|row| row.service.id() == request.service) else {
         let node = request.node.unwrap_or(snapshot.status.node);

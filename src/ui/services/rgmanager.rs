@@ -29,7 +29,7 @@ pub const DOWN: [Code; 4] = [STOPPED, FAILED, RECOVERABLE, DISABLED];
 pub const fn state(condition: Condition) -> Code {
     match condition {
         Condition::Starting => (111, "starting"),
-        Condition::Running => (112, "started"),
+        Condition::Running | Condition::Unchecked => (112, "started"),
         Condition::Stopping => (113, "stopping"),
         Condition::Waiting | Condition::Unknown => STOPPED,
         Condition::Stuck | Condition::Found | Condition::Conflict => FAILED,
@@ -57,11 +57,13 @@ pub fn verdict(command: &ServiceCommand, snapshot: &Snapshot<'_>) -> Code {
         Ok(_) if !snapshot.status.quorate => NO_QUORUM,
         Ok(_) => SUCCESS,
         Err(ServiceRefused::NoQuorum) => NO_QUORUM,
-        Err(ServiceRefused::Pending | ServiceRefused::Tainted(_)) => (250, "Temporary failure; try again"),
+        Err(ServiceRefused::Pending | ServiceRefused::NoDisk(_) | ServiceRefused::Tainted(_)) => {
+            (250, "Temporary failure; try again")
+        }
         Err(ServiceRefused::Frozen) => (245, "Failure: Service is frozen"),
         Err(ServiceRefused::Unknown | ServiceRefused::Cannot(_, Obstacle::NotMember)) => NO_NODE,
         Err(ServiceRefused::Cannot(..) | ServiceRefused::NowhereElse) => (241, "Service not runnable"),
         Err(ServiceRefused::Conflict) => (255, "Failure: Service is in conflict; check its data, then enable it"),
-        Err(ServiceRefused::NotAwaited) => FAILURE,
+        Err(ServiceRefused::NotAwaited | ServiceRefused::NotOutdated) => FAILURE,
     }
 }

@@ -13,6 +13,8 @@ use crate::ui::snapshot::{AgentEvent, Snapshot};
 pub enum Condition {
     /// Its owner has started all resources.
     Running,
+    /// It was started, and is not checked, because one of its disks does not answer.
+    Unchecked,
     /// Its owner is starting it.
     Starting,
     /// Its owner is stopping it.
@@ -38,6 +40,7 @@ impl Condition {
     pub const fn as_str(self) -> &'static str {
         match self {
             Condition::Running => "running",
+            Condition::Unchecked => "no-disk",
             Condition::Starting => "starting",
             Condition::Stopping => "stopping",
             Condition::Stuck => "stuck",
@@ -117,9 +120,25 @@ impl<'a> Row<'a> {
         self.nodes_with(|report| report.state == state)
     }
 
-    /// The members that hold resources of it.
+    /// The members that hold resources of it. Stray copies count only if there is nothing else.
     pub fn holders(&self) -> NodeSet {
-        self.nodes_with(|report| report.state.holds())
+        let owners = self.nodes_with(|report| report.state.holds() && !report.is_stray());
+        if owners.is_empty() { self.strays() } else { owners }
+    }
+
+    /// The members that have a stray copy of it.
+    pub fn strays(&self) -> NodeSet {
+        self.nodes_with(|report| report.is_stray())
+    }
+
+    /// The holders that cannot stop it.
+    pub fn stuck(&self) -> NodeSet {
+        self.nodes_in(State::Stuck).intersection(self.holders())
+    }
+
+    /// Are resources of which there must be one copy active on several members?
+    pub fn is_doubled(&self) -> bool {
+        self.holders().without(self.strays()).count() > 1
     }
 
     /// The only member that holds it.
@@ -212,8 +231,11 @@ impl<'a> Row<'a> {
         let has_failed = |node| matches!(self.obstacle(node), Some(Obstacle::Failed(_)));
         match self.holders().first().map(|node| self.report(node).state) {
             None if self.current().is_none() => Condition::Unknown,
-            _ if !self.nodes_in(State::Stuck).is_empty() => Condition::Stuck,
-            _ if self.holders().count() > 1 || self.has(Flags::CONFLICT) => Condition::Conflict,
+            _ if !self.stuck().is_empty() => Condition::Stuck,
+            _ if self.is_doubled() || self.has(Flags::CONFLICT) => Condition::Conflict,
+            Some(State::Running) if self.owner().and_then(|it| self.report(it).lost_disk()).is_some() => {
+                Condition::Unchecked
+            }
             Some(State::Running) => Condition::Running,
             Some(State::Starting) => Condition::Starting,
             Some(State::Found) => Condition::Found,

@@ -1,0 +1,90 @@
+//! The probes of a service on a node that does not own it. One round tries all resources in turn.
+
+use super::spec::ServiceSpec;
+use crate::base::ResourceSet;
+use crate::base::service::{Failure, Fault, Finding, Operation, Outcome};
+
+/// Time between two rounds.
+const EVERY_MS: u64 = 30_000;
+/// Time between two rounds while a placement may depend on the result.
+const URGENT_MS: u64 = 2_000;
+/// Time before the round that confirms a finding. A script may have seen a process that was just passing.
+const CONFIRM_MS: u64 = 1_000;
+
+/// The present round, and what all rounds have found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub(super) struct Probes {
+    /// End of the last round. `None` if the state is unknown until the next one has ended.
+    ended_ms: Option<u64>,
+    /// The next resource of this round.
+    next: u8,
+    /// The first failure of this round.
+    failure: Option<Failure>,
+    /// The resources whose last answer was that they are active.
+    found: ResourceSet,
+    /// Those of them of which a second copy would harm the data.
+    exclusive: ResourceSet,
+    /// The rounds that have ended since the finding began, or became exclusive.
+    rounds: u8,
+}
+
+impl Probes {
+    /// The state after a proven stop.
+    pub fn after_stop(now_ms: u64) -> Probes {
+        Probes { ended_ms: Some(now_ms), ..Probes::default() }
+    }
+
+    /// Begins a new round at once. A finding stays, and has to be confirmed again.
+    pub fn restart(&mut self) {
+        *self = Probes { found: self.found, exclusive: self.exclusive, ..Probes::default() };
+    }
+
+    pub fn have_result(&self) -> bool {
+        self.ended_ms.is_some()
+    }
+
+    pub fn found(&self) -> ResourceSet {
+        self.found
+    }
+
+    pub fn finding(&self, spec: &ServiceSpec) -> Option<Finding> {
+        let resource = self.exclusive.first().or(self.found.first())? as u8;
+        let gap = spec.all().without(spec.requirements()).without(self.found).first();
+        let in_order = gap.is_none() || gap > self.found.last();
+        Some(Finding { resource, exclusive: !self.exclusive.is_empty(), confirmed: self.rounds >= 2, in_order })
+    }
+
+    /// The resource to probe now. `urgent`: a placement may depend on the result.
+    pub fn due(&self, urgent: bool, now_ms: u64) -> Option<usize> {
+        let every_ms = match self.rounds {
+            ..2 if !self.found.is_empty() => CONFIRM_MS,
+            _ if urgent => URGENT_MS,
+            _ => EVERY_MS,
+        };
+        let is_due = self.next > 0 || self.ended_ms.is_none_or(|ended_ms| now_ms - ended_ms >= every_ms);
+        is_due.then_some(self.next.into())
+    }
+
+    /// Takes the result for the resource that was due. At the end of a round, returns its first failure, if any.
+    pub fn record(&mut self, outcome: Outcome, spec: &ServiceSpec, now_ms: u64) -> Option<Option<Failure>> {
+        let (resource, before) = (self.next, (self.found.is_empty(), self.exclusive.is_empty()));
+        if let Outcome::Failed(fault) = outcome {
+            // This does not show that a resource which was found is gone.
+            self.failure.get_or_insert(Failure { resource, operation: Operation::Probe, fault });
+        } else {
+            self.found.set(resource.into(), matches!(outcome, Outcome::Found | Outcome::FoundExclusive));
+            self.exclusive.set(resource.into(), outcome == Outcome::FoundExclusive);
+        }
+        if before != (self.found.is_empty(), self.exclusive.is_empty()) {
+            self.rounds = 0;
+        }
+        self.next += 1;
+        // A start elsewhere may be waiting for this round, so it ends with its first timeout.
+        if outcome != Outcome::Failed(Fault::TimedOut) && usize::from(self.next) < spec.resources.len() {
+            return None;
+        }
+        self.rounds = self.rounds.saturating_add((!self.found.is_empty()).into());
+        (self.ended_ms, self.next) = (Some(now_ms), 0);
+        Some(self.failure.take())
+    }
+}
