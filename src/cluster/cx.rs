@@ -1,8 +1,9 @@
 //! The context that every part of the core may read: the time, this node's identity, and the active configuration.
 
-use super::event::{Boot, Score, SelfFence, Settings};
+use super::event::{Boot, Grade, Score, SelfFence, Settings, Uplink};
 use super::votes;
 use crate::base::{ClusterId, ConfigStamp, Incarnation, NodeId, NodeSet, PrKey, View, ViewId};
+use crate::disk::NodeFlags;
 
 /// A slot is fresh for two and a half disk intervals after its last change. Counted in half intervals.
 const FRESH_HALF_INTERVALS: u64 = 5;
@@ -25,6 +26,10 @@ pub struct Cx {
     /// Version and checksum of `settings`.
     pub config: ConfigStamp,
     pub score: Score,
+    /// The last test of the clients' network.
+    pub uplink: Uplink,
+    /// Those of `RUNS_SERVICES` and `HAS_LOCKSPACES` that held after the last poll.
+    pub load: NodeFlags,
     /// How this incarnation has ended. No step follows.
     pub ended: Option<End>,
 }
@@ -66,6 +71,8 @@ impl Cx {
             config: settings.stamp(),
             settings,
             score: Score { sum: u16::MAX, passed_ms: None },
+            uplink: Uplink { grade: Grade::Good, tested_ms: u64::MAX },
+            load: NodeFlags::empty(),
             ended: None,
         }
     }
@@ -143,6 +150,15 @@ impl Cx {
     /// Is the score sufficient if only the last run of each heuristic counts? True if no score is required.
     pub fn heuristics_passed(&self) -> bool {
         !self.needs_heuristics() || self.score.passed_ms.is_some()
+    }
+
+    /// How likely clients reach this node. Heuristics take the place of the router.
+    pub fn grade(&self) -> Grade {
+        match self.uplink.grade {
+            grade if grade == Grade::Down || !self.needs_heuristics() => grade,
+            _ if self.heuristics_passed() => Grade::Good,
+            _ => Grade::Silent,
+        }
     }
 
     /// Are nodes fenced by their watchdogs, and not by reservations?

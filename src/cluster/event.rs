@@ -77,6 +77,8 @@ pub enum Event<'a> {
     Leave,
     /// The heuristics' score changed.
     Score(Score),
+    /// A test of the clients' network has ended.
+    Uplink(Uplink),
     /// A complete and verified configuration that may follow the present one.
     Config(&'a Settings),
     /// The kernel waits to enter a lockspace. May be repeated, but not while a command for this lockspace is in flight.
@@ -290,6 +292,28 @@ pub struct Score {
     /// Earliest start time, on the core's clock, among the heuristics' latest runs. Set only if those runs alone yield
     /// a sufficient score.
     pub passed_ms: Option<u64>,
+}
+
+/// How likely it is that clients reach a node (rule S7), from the least to the most.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Grade {
+    /// Their network has no carrier.
+    Down,
+    /// A router that has answered before is silent.
+    Silent,
+    /// There is nobody to ask.
+    Unknown,
+    /// The router answers.
+    Good,
+}
+
+/// The result of a test of the clients' network.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Uplink {
+    /// The result.
+    pub grade: Grade,
+    /// When the test began, on the core's clock.
+    pub tested_ms: u64,
 }
 
 /// Input of the core at its start.

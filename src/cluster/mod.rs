@@ -43,4 +43,4 @@ pub mod votes;
 pub use event::{Action, Actions, Boot, Event, Settings};
 pub use node::Node;
 pub use policy::detector::PAUSE_MS_MAX;
-pub use policy::outage::HOLD_DOWN_MS;
+pub use policy::outage::{BLIND_TIE_MS, HOLD_DOWN_MS};

@@ -116,6 +116,16 @@ bitflags::bitflags! {
         const REPAIRS_SLOTS = 1 << 9;
         /// A data disk has failed since its gate opened, so writes that it has given up may still reach the disk.
         const DISK_FAULT = 1 << 10;
+        /// The clients' network has no carrier. Of this flag and the next two, at most one is set.
+        const UPLINK_DOWN = 1 << 11;
+        /// Its heuristics fail, or without any, the router of the clients' network has stopped answering.
+        const UPLINK_SILENT = 1 << 12;
+        /// It has neither heuristics nor a router that answers.
+        const UPLINK_UNKNOWN = 1 << 13;
+        /// It is the owner of a service.
+        const RUNS_SERVICES = 1 << 14;
+        /// It is in a lockspace.
+        const HAS_LOCKSPACES = 1 << 15;
     }
 }
 

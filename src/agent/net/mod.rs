@@ -3,3 +3,4 @@
 pub(crate) mod cards;
 pub(crate) mod mismatches;
 pub(crate) mod peers;
+pub mod uplink;

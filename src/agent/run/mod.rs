@@ -26,6 +26,7 @@ use super::host::{early, memory, watchdog};
 use super::machine::{Machine, Refused, STALE};
 use super::net::mismatches::Mismatches;
 use super::net::peers::Peers;
+use super::net::uplink::UplinkTests;
 use super::operator::consoles::Consoles;
 use super::operator::event_log::EventLog;
 use super::operator::hooks::Hooks;
@@ -97,6 +98,7 @@ pub struct Agent {
     probes: Box<Probes>,
     /// The score last reported to the core.
     score: Score,
+    uplink: UplinkTests,
     resources: Box<Resources>,
     host: Host,
     /// The state of the operating system last reported to the core.
@@ -204,6 +206,7 @@ impl Agent {
             paths: Default::default(),
             score: probes.score(),
             probes: Box::new(probes),
+            uplink: UplinkTests::start()?,
             resources: Resources::new(&cluster, node, emulated),
             host: Host::new(emulated, early::is_daemon()),
             system: System::Booting,
@@ -353,7 +356,7 @@ impl Agent {
         for target in &self.machine.targets {
             ready |= target.poll_done(cx).is_ready();
         }
-        ready |= self.probes.poll(cx);
+        ready |= self.probes.poll(cx) | self.uplink.poll(cx);
         ready |= self.hooks.poll(cx);
         ready |= self.consoles.poll(cx);
         ready
@@ -395,6 +398,9 @@ impl Agent {
         if score != self.score {
             self.score = score;
             self.step(Event::Score(score));
+        }
+        if let Some(uplink) = self.uplink.turn(now_ms, self.node.doubts_network(), &self.cluster, self.node.id()) {
+            self.step(Event::Uplink(uplink));
         }
         if self.probes.tracker().wants_reset() {
             let score = score.sum;

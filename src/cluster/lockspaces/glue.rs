@@ -52,6 +52,11 @@ impl Lockspaces {
         self.lockspaces.version()
     }
 
+    /// Is this node in no lockspace?
+    pub fn is_empty(&self) -> bool {
+        self.version() == 0 || self.lockspaces.status().next().is_none()
+    }
+
     /// When a command has to be tried again.
     pub fn retry_ms(&self, cx: &Cx) -> Option<u64> {
         self.lockspaces.retry_ms(cx.now_ms).into_iter().chain(self.coordinator.retry_ms(cx.now_ms)).min()

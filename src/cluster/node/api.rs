@@ -78,6 +78,11 @@ impl Node {
         outage::doubts_since_ms(&self.cx, &self.policy.detector)
     }
 
+    /// Is a peer silent, so that the tests of the clients' network may soon decide a tie?
+    pub fn doubts_network(&self) -> bool {
+        outage::doubts_network(&self.cx, &self.state, &self.policy.detector)
+    }
+
     /// May the watchdog be fed now? Always with reservation fencing, or if this incarnation has not opened its gate.
     pub fn may_feed_watchdog(&self, now_ms: u64) -> bool {
         lease::may_feed_watchdog(&self.cx, &self.state, now_ms)

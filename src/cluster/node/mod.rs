@@ -29,6 +29,7 @@ use super::state::State;
 use super::step::{Counters, Step};
 use super::trace::Trace;
 use crate::base::trace::Ring;
+use crate::disk::NodeFlags;
 
 /// Maximum number of polls per step. Polling repeats while it makes progress, so only a livelock reaches this limit.
 const POLLS_MAX: u32 = 64;
@@ -116,6 +117,7 @@ impl Node {
         match event {
             Event::Tick => {}
             Event::Score(score) => self.cx.score = score,
+            Event::Uplink(uplink) => self.cx.uplink = uplink,
             Event::Fence(node) => self.policy.requests.request_fence(&self.cx, &self.state, node, step),
             Event::Leave => self.begin_to_leave(step),
             Event::ConfirmOff(node) => self.confirm_off(node, step),
@@ -156,6 +158,8 @@ impl Node {
             proof = self.poll_activation(step);
             self.lockspaces.poll(&self.cx, &self.state, step);
             self.poll_services(step);
+            self.cx.load.set(NodeFlags::RUNS_SERVICES, self.services.owns_any());
+            self.cx.load.set(NodeFlags::HAS_LOCKSPACES, !self.lockspaces.is_empty());
         }
         self.poll_data_disks(proof, step);
         self.poll_qdisk(step);

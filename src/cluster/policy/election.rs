@@ -144,7 +144,7 @@ pub fn should_prepare(cx: &Cx, state: &State, policy: &mut Policy, step: &mut St
     let Some(rank) = rank(cx, state, policy) else { return false };
     // After an outage the turns begin when the missing nodes have had their grace period. Otherwise the whole partition
     // would propose at once. So a node has to track the outage even before its turn.
-    let isolated = policy.outage.poll_hold_down(cx, state, &policy.detector, since_ms);
+    let isolated = may_be_isolated(cx, state, policy, since_ms);
     let Policy { outage, election, detector, .. } = &*policy;
     let outage_end_ms = if outage::misses_members(state) { outage.grace_until_ms(cx) } else { outage.grace_from_ms() };
     let before = rank + u64::from(coordinator_may_regain_quorum(cx, state, policy, evictions));
@@ -154,6 +154,13 @@ pub fn should_prepare(cx: &Cx, state: &State, policy: &mut Policy, step: &mut St
         && is_worth_proposing(cx, state, policy, since_ms)
         && !outage.expects_more_losses(cx, state, detector, since_ms)
         && !partition::must_delay_fencing(cx, state, outage, since_ms, step)
+}
+
+/// Must evictions wait, because the fault may lie on this side? `since_ms`: when the others went missing.
+fn may_be_isolated(cx: &Cx, state: &State, policy: &mut Policy, since_ms: u64) -> bool {
+    let Policy { outage, detector, requests, .. } = policy;
+    outage.poll_hold_down(cx, state, detector, since_ms)
+        || partition::tie_is_open(cx, state, (outage, detector), requests.evictions(cx, state), since_ms)
 }
 
 /// Is the coordinator heard although it does not report quorum? Then it gets one more suspect time to regain it, unless
@@ -172,10 +179,11 @@ fn coordinator_may_regain_quorum(cx: &Cx, state: &State, policy: &Policy, evicti
 /// Could a proposal of this node succeed, and would it harm no cluster that works? `since_ms`: when the coordinator was
 /// lost.
 fn is_worth_proposing(cx: &Cx, state: &State, policy: &Policy, since_ms: u64) -> bool {
+    let is_evicted = |node| policy.requests.evictions(cx, state).contains(node);
     state.disks.are_usable()
         && !waits_for_others(cx, state)
         && paxos::may_prepare(cx, state)
-        && !partition::qdisk_shows_coordinator(cx, state)
+        && (!partition::qdisk_shows_coordinator(cx, state) || state.member.coordinator().is_some_and(is_evicted))
         && !policy.outage.running_node_is_unreachable(cx, state, since_ms)
         && quorum::could_be_quorate(cx, state)
 }
@@ -229,10 +237,10 @@ pub fn should_register_early(cx: &Cx, state: &State, policy: &Policy) -> bool {
 /// May the coordinator evict the lost members now? It waits while more members may be about to be lost, while its own
 /// network may have failed, and to let a stronger partition act first.
 pub(super) fn may_evict_now(cx: &Cx, state: &State, policy: &mut Policy, step: &mut Step<'_>) -> bool {
-    let Policy { outage, election, detector, .. } = policy;
-    let since_ms = *election.split_since_ms.get_or_insert(cx.now_ms);
+    let since_ms = *policy.election.split_since_ms.get_or_insert(cx.now_ms);
     // Call this first: it records the end of the network outage, from which the other waits are measured.
-    let isolated = outage.poll_hold_down(cx, state, detector, since_ms);
+    let isolated = may_be_isolated(cx, state, policy, since_ms);
+    let Policy { outage, election, detector, .. } = policy;
     if !isolated && outage.expects_more_losses(cx, state, detector, since_ms) {
         return false;
     }
@@ -260,7 +268,7 @@ pub fn has_enough_promises(cx: &Cx, state: &State, policy: &mut Policy, tally: &
     let since_ms = policy.election.leaderless_since_ms.unwrap_or(tally.since_ms);
     let may_go_on_without = promises_overdue_ms(cx, state, policy, tally).is_some()
         && !partition::must_delay_fencing(cx, state, &policy.outage, since_ms, step);
-    let isolated = policy.outage.poll_hold_down(cx, state, &policy.detector, since_ms);
+    let isolated = may_be_isolated(cx, state, policy, since_ms);
     let qdisk_answered = tally.votes.qdisk || !quorum::may_claim_qdisk(cx, state);
     let all_promised = qdisk_answered && state.peers.alive().is_subset(tally.votes.nodes());
     !isolated && !policy.outage.awaits_members(cx, state) && (all_promised || may_go_on_without)

@@ -19,6 +19,7 @@
 use super::detector::{Detector, RETURN_MS};
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::cx::Cx;
+use crate::cluster::event::Grade;
 use crate::cluster::rules::quorum;
 use crate::cluster::state::State;
 use crate::disk::NodeFlags;
@@ -26,6 +27,8 @@ use crate::disk::NodeFlags;
 /// The time that other nodes get to recover from a fault that they may share with this one: a silent network, or lost
 /// paths to the quorum disk. Most such outages are shorter.
 pub const HOLD_DOWN_MS: u64 = 15_000;
+/// In a tie without a router, a silent switch and a dead cable look alike. A switch that restarts is back by then.
+pub const BLIND_TIE_MS: u64 = 300_000;
 
 /// The last outages of this node's network and of its paths to the quorum disk.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
@@ -44,6 +47,8 @@ pub struct Outage {
     outage_since_ms: Option<u64>,
     /// When the disk was first usable again after the latest outage.
     first_return_ms: Option<u64>,
+    /// When the clients' network was last known to be out of reach.
+    cut_off_ms: Option<u64>,
 }
 
 impl Outage {
@@ -51,6 +56,9 @@ impl Outage {
 
     /// Tracks since when this node has been able to use the quorum disk, and to claim its votes.
     pub fn poll(&mut self, cx: &Cx, state: &State) {
+        if cx.grade() < Grade::Unknown {
+            self.cut_off_ms = Some(cx.now_ms);
+        }
         if state.qdisk.is_usable(cx) {
             self.usable_since_ms.get_or_insert(cx.now_ms);
             if self.outage_since_ms.is_some() {
@@ -128,6 +136,12 @@ impl Outage {
         self.grace_from_ms.unwrap_or(0)
     }
 
+    /// Until when a peer that was doubted at this time may be waiting for its port, because this node has lost the
+    /// clients' network too. 0 if it has not.
+    pub(super) fn ports_return_by_ms(&self, doubted_ms: u64) -> u64 {
+        self.cut_off_ms.filter(|at_ms| *at_ms >= doubted_ms).map_or(0, |at_ms| at_ms + HOLD_DOWN_MS)
+    }
+
     /// No node is evicted before this time. After an outage of the network or of the quorum disk the nodes come back
     /// one after the other, and each gets time to do so.
     pub(super) fn grace_until_ms(&self, cx: &Cx) -> u64 {
@@ -165,7 +179,7 @@ impl Outage {
 
     /// Did the slot of this silent peer stop changing together with its frames? It then looks alive a moment longer,
     /// which is no reason to blame the network. The last write of a dead node is read within two intervals.
-    fn may_have_died(&self, cx: &Cx, state: &State, detector: &Detector, node: NodeId) -> bool {
+    pub(super) fn may_have_died(&self, cx: &Cx, state: &State, detector: &Detector, node: NodeId) -> bool {
         // Across a one-way cut the frames of a lost peer go on.
         let silent_ms = state.peers.of(node).frame_ms.unwrap_or(0).min(detector.doubted_at_ms(cx, node));
         let was_watched = self.usable_since_ms.is_some_and(|since_ms| since_ms <= silent_ms);
@@ -222,4 +236,9 @@ pub(super) fn misses_members(state: &State) -> bool {
 pub fn doubts_since_ms(cx: &Cx, detector: &Detector) -> Option<u64> {
     let is_recent = |at_ms: &u64| (*at_ms..at_ms + HOLD_DOWN_MS).contains(&cx.now_ms);
     cx.others().iter().map(|node| detector.doubted_at_ms(cx, node)).filter(is_recent).max()
+}
+
+/// Is a member missing, or has a peer been doubted lately?
+pub fn doubts_network(cx: &Cx, state: &State, detector: &Detector) -> bool {
+    misses_members(state) || doubts_since_ms(cx, detector).is_some()
 }

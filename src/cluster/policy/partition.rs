@@ -1,8 +1,11 @@
 //! Which side of a split should survive. The sides see each other on the quorum disk, and the weaker one waits.
 
-use super::outage::Outage;
+use super::detector::Detector;
+use super::outage::{BLIND_TIE_MS, HOLD_DOWN_MS, Outage};
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::cx::Cx;
+use crate::cluster::event::Grade;
+use crate::cluster::rules::flags::{self, Stance};
 use crate::cluster::state::State;
 use crate::cluster::step::Step;
 use crate::cluster::trace::Trace;
@@ -11,11 +14,13 @@ use crate::disk::NodeFlags;
 /// For this many disk intervals a weaker partition waits for a stronger one to evict it.
 const FENCING_DELAY_INTERVALS: u64 = 4;
 
-/// Strength of a partition. The votes are compared first, then which side has the present coordinator, then the lowest
-/// id.
+/// Strength of a partition. Its fields are compared in their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Strength {
     votes: u32,
+    /// The best of its nodes.
+    grade: Option<Grade>,
+    runs_services: bool,
     coordinator: bool,
     lowest: core::cmp::Reverse<u8>,
 }
@@ -49,30 +54,76 @@ fn fresh(cx: &Cx, state: &State) -> NodeSet {
     state.qdisk.slots().fresh(cx.now_ms, cx.fresh_ms())
 }
 
-/// A node of a stronger partition: it is not heard here, and its slot on the quorum disk is fresh.
-fn stronger(cx: &Cx, state: &State) -> Option<NodeId> {
-    let (mine, slots) = (state.peers.reachable(), state.qdisk.slots());
-    let others = fresh(cx, state).intersection(cx.settings.nodes).without(mine);
-    let own_strength = strength(cx, state, mine, true);
-    let sees = |one: NodeId, other: NodeId| slots.of(one).is_some_and(|slot| slot.reachable.contains(other));
-    others.iter().filter(|node| slots.of(*node).is_some()).find(|&node| {
-        let side = others.iter().filter(|&other| other == node || (sees(node, other) && sees(other, node))).collect();
-        strength(cx, state, side, false) > own_strength
+/// Rule S7: must this side wait, because another one with as many votes is alive, and may be the one that serves the
+/// clients? `evictions`: the nodes that an operator wants evicted. `since_ms`: start of the wait.
+pub(super) fn tie_is_open(
+    cx: &Cx,
+    state: &State,
+    (outage, detector): (&Outage, &Detector),
+    evictions: NodeSet,
+    since_ms: u64,
+) -> bool {
+    let Some(view) = state.member.joined(cx).filter(|_| state.qdisk.is_usable(cx)) else { return false };
+    let is_rival = |node: &NodeId| {
+        state.qdisk.slots().of(*node).is_some_and(|slot| view.has_member(*node, slot.incarnation))
+            && !outage.may_have_died(cx, state, detector, *node)
+    };
+    let rivals: NodeSet = outage.alive_on_disk_only(cx, state).without(evictions).iter().filter(is_rival).collect();
+    let mine = state.peers.reachable();
+    rivals.iter().any(|node| {
+        let side = side_of(node, rivals, state);
+        let (own, theirs) = (strength(cx, state, mine), strength(cx, state, side));
+        let has_locks = |side| any_has(NodeFlags::HAS_LOCKSPACES, side, cx, state);
+        let blind_ms = match (own.grade, theirs.grade) {
+            _ if own.votes != theirs.votes => return false,
+            (Some(Grade::Good), _) | (Some(Grade::Unknown), Some(Grade::Down)) => 0,
+            // Neither side can use its file systems meanwhile.
+            (Some(Grade::Unknown), _) if has_locks(mine) && has_locks(side) => HOLD_DOWN_MS,
+            (Some(Grade::Unknown), _) => BLIND_TIE_MS,
+            _ => return true,
+        };
+        // The weaker side acts only if the stronger one fails to, although that may have begun its wait much later.
+        let wait_ms = if theirs > own { 2 * blind_ms.max(HOLD_DOWN_MS) } else { blind_ms };
+        let doubted_ms = detector.doubted_at_ms(cx, node);
+        let is_untested = !cx.needs_heuristics() && cx.uplink.tested_ms < doubted_ms;
+        is_untested || cx.now_ms < since_ms.max(outage.ports_return_by_ms(doubted_ms)) + wait_ms
     })
 }
 
-/// Strength of a partition. Votes count only for nodes with a sufficient score. `mine`: it is the partition of this
-/// node, whose heartbeats are newer than its slots.
-fn strength(cx: &Cx, state: &State, side: NodeSet, mine: bool) -> Strength {
-    let scored = |node: &NodeId| {
-        if *node == cx.me() {
-            return cx.score_ok();
-        }
-        let from_heartbeat = state.peers.of(*node).heartbeat.filter(|_| mine).map(|heartbeat| heartbeat.flags);
-        from_heartbeat.or(state.qdisk.slots().flags_of(*node)).is_some_and(|flags| flags.contains(NodeFlags::SCORE_OK))
-    };
+/// A node of a stronger partition: it is not heard here, and its slot on the quorum disk is fresh.
+fn stronger(cx: &Cx, state: &State) -> Option<NodeId> {
+    let mine = state.peers.reachable();
+    let others = fresh(cx, state).intersection(cx.settings.nodes).without(mine);
+    let own_strength = strength(cx, state, mine);
+    others.iter().find(|node| strength(cx, state, side_of(*node, others, state)) > own_strength)
+}
+
+/// The node, and those of the others that it is connected with according to their slots.
+fn side_of(node: NodeId, others: NodeSet, state: &State) -> NodeSet {
+    let sees = |one, other| state.qdisk.slots().of(one).is_some_and(|slot| slot.reachable.contains(other));
+    others.iter().filter(|&other| other == node || (sees(node, other) && sees(other, node))).collect()
+}
+
+/// The latest flags of a node. Heartbeats are newer than slots.
+fn flags_of(node: NodeId, cx: &Cx, state: &State) -> NodeFlags {
+    if node == cx.me() {
+        return flags::of(cx, state, Stance { yields: false, delays: false }, false);
+    }
+    let heartbeat = state.peers.of(node).heartbeat.filter(|_| state.peers.is_alive(node));
+    heartbeat.map(|heartbeat| heartbeat.flags).or(state.qdisk.slots().flags_of(node)).unwrap_or_default()
+}
+
+fn any_has(flag: NodeFlags, side: NodeSet, cx: &Cx, state: &State) -> bool {
+    side.iter().any(|node| flags_of(node, cx, state).contains(flag))
+}
+
+/// Strength of a partition. Votes count only for nodes with a sufficient score.
+fn strength(cx: &Cx, state: &State, side: NodeSet) -> Strength {
+    let scored = |node: &NodeId| flags_of(*node, cx, state).contains(NodeFlags::SCORE_OK);
     Strength {
         votes: cx.votes(side.iter().filter(scored).collect(), false),
+        grade: side.iter().map(|node| flags::grade(flags_of(node, cx, state))).max(),
+        runs_services: any_has(NodeFlags::RUNS_SERVICES, side, cx, state),
         coordinator: state.member.coordinator().is_some_and(|node| side.contains(node)),
         lowest: core::cmp::Reverse(side.first().map_or(u8::MAX, NodeId::get)),
     }

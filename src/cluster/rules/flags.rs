@@ -3,10 +3,17 @@
 use super::{incarnation, quorum, register};
 use crate::base::{Incarnation, NodeId, NodeSet};
 use crate::cluster::cx::Cx;
+use crate::cluster::event::Grade;
 use crate::cluster::state::State;
 use crate::cluster::state::disks::DataDisk;
 use crate::disk::{NodeFlags, Slot};
 use crate::wire::{Heartbeat, Message};
+
+const GRADES: [(Grade, NodeFlags); 3] = [
+    (Grade::Down, NodeFlags::UPLINK_DOWN),
+    (Grade::Silent, NodeFlags::UPLINK_SILENT),
+    (Grade::Unknown, NodeFlags::UPLINK_UNKNOWN),
+];
 
 /// The two flags of a node that are a matter of choice. Both make other nodes take over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,7 +26,7 @@ pub struct Stance {
 
 /// This node's flags. `has_taint`: a disk has failed under one of its services.
 pub fn of(cx: &Cx, state: &State, stance: Stance, has_taint: bool) -> NodeFlags {
-    let mut flags = NodeFlags::empty();
+    let mut flags = cx.load;
     flags.set(NodeFlags::WARM, state.member.is_warm());
     flags.set(NodeFlags::REGISTERED, register::can_write_everywhere(cx, state));
     flags.set(NodeFlags::QUORATE, quorum::is_quorate(cx, state) && !stance.delays);
@@ -30,7 +37,16 @@ pub fn of(cx: &Cx, state: &State, stance: Stance, has_taint: bool) -> NodeFlags 
     flags.set(NodeFlags::GATE_OPEN, state.member.gate_is_open());
     flags.set(NodeFlags::SCORE_OK, cx.score_ok());
     flags.set(NodeFlags::UNANSWERED, !cx.heuristics_passed());
+    GRADES.into_iter().for_each(|(grade, flag)| flags.set(flag, cx.grade() == grade));
     flags
+}
+
+/// The grade that these flags show. A node that cannot fence could not serve clients alone.
+pub fn grade(flags: NodeFlags) -> Grade {
+    if flags.contains(NodeFlags::CANNOT_FENCE) || !flags.contains(NodeFlags::DATA_OK) {
+        return Grade::Down;
+    }
+    GRADES.into_iter().find(|(_, flag)| flags.contains(*flag)).map_or(Grade::Good, |(grade, _)| grade)
 }
 
 /// The contents of this node's slot for the next write.

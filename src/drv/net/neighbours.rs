@@ -76,6 +76,14 @@ impl Claim {
         }
     }
 
+    /// Asks a neighbour for its address. Some routers answer only a sender that has an address of its own.
+    pub fn ask_from(&self, own: Option<IpAddr>) {
+        match (own, self.ip) {
+            (Some(IpAddr::V4(own)), IpAddr::V4(ip)) => self.send(&arp(self.interface.mac, self.interface.mac, own, ip)),
+            _ => self.ask(),
+        }
+    }
+
     /// Announces the address to update stale neighbour caches (RFC 5227, 2.3; RFC 4861, 7.2.6).
     pub fn announce(&self) {
         self.send(&match self.ip {

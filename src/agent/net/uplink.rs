@@ -1,0 +1,154 @@
+//! Tests whether clients can reach this node (rule S7): has their network a carrier, and does its router answer? The
+//! question is ARP or neighbour discovery, which no router may ignore. A thread does that, so the loop never waits.
+
+use std::io;
+use std::net::IpAddr;
+use std::task::Context;
+use std::time::Duration;
+
+use heapless::String;
+
+use crate::agent::worker::Worker;
+use crate::base::NodeId;
+use crate::base::limits::INTERFACE_BYTES_MAX;
+use crate::cluster::event::{Grade, Uplink};
+use crate::config::Cluster;
+use crate::config::service::{Kind, in_network};
+use crate::drv::net::neighbours::Claim;
+use crate::drv::net::rtnetlink::{self, Assigned, Link, Route};
+
+/// Time between two tests while all is well. It only has to learn that the router answers.
+const CALM_MS: u64 = 10_000;
+/// Time between two tests while a peer is silent, or the last test has failed.
+const ALERT_MS: u64 = 500;
+/// The router is silent if it answers none of these requests.
+const REQUESTS: usize = 4;
+const ANSWER_WITHIN: Duration = Duration::from_millis(150);
+
+/// What the configuration says about the clients' network.
+#[derive(Clone, PartialEq, Eq)]
+struct Clients {
+    /// The first address of a service, and its `interface`.
+    service: Option<(IpAddr, Option<String<INTERFACE_BYTES_MAX>>)>,
+    /// The node's first address.
+    own: Option<IpAddr>,
+}
+
+impl Clients {
+    fn of(cluster: &Cluster, node: NodeId) -> Clients {
+        let service = cluster.services.iter().find_map(|service| {
+            service.resources.iter().find_map(|resource| match resource.kind {
+                Kind::Address { address, interface, .. } if resource.monitor_link != Some(false) => {
+                    Some((address, interface))
+                }
+                _ => None,
+            })
+        });
+        Clients { service, own: cluster.node(node).and_then(|node| Some(node.addresses.first()?.ip)) }
+    }
+
+    /// The index of the interface of the service's address, or else of the default route, or else of the cluster.
+    fn interface(&self) -> Option<u32> {
+        let of_service = self.service.as_ref().and_then(|(ip, name)| match name {
+            Some(name) => Some(link(&|link| link.interface.name == **name)?.interface.index),
+            None => Some(beside(*ip)?.index),
+        });
+        of_service.or_else(|| route(&|route| route.is_default)?.index).or_else(|| Some(beside(self.own?)?.index))
+    }
+}
+
+fn link(test: &dyn Fn(&Link) -> bool) -> Option<Link> {
+    rtnetlink::links_where(1, test).ok()?.pop()
+}
+
+fn route(test: &dyn Fn(&Route) -> bool) -> Option<Route> {
+    rtnetlink::routes_where(1, test).ok()?.pop()
+}
+
+/// The node's own address in the network of this one.
+fn beside(ip: IpAddr) -> Option<Assigned> {
+    rtnetlink::addresses_where(1, &|own| !own.leased && in_network(ip, own.ip, own.prefix)).ok()?.pop()
+}
+
+/// The thread's memory.
+#[derive(Default)]
+struct Tester {
+    clients: Option<Clients>,
+    /// The interface of the last test.
+    index: Option<u32>,
+    /// The last router that has answered.
+    witness: Option<IpAddr>,
+}
+
+impl Tester {
+    fn test(&mut self, clients: Clients) -> Grade {
+        // The clients of such a cluster are on this machine.
+        if clients.own.is_some_and(|ip| ip.is_loopback()) {
+            return Grade::Good;
+        }
+        // A network manager removes addresses and routes when the carrier goes, so the last interface comes first.
+        let at = |index: Option<u32>| link(&|link| Some(link.interface.index) == index);
+        let is_same = self.clients.replace(clients.clone()).as_ref() == Some(&clients);
+        let dead = at(self.index).filter(|link| is_same && !link.carrier);
+        let Some(Link { interface, carrier, .. }) = dead.or_else(|| at(clients.interface())) else {
+            return Grade::Unknown;
+        };
+        self.index = Some(interface.index);
+        if !carrier {
+            return Grade::Down;
+        }
+        let router = route(&|route| route.index == self.index && route.gateway.is_some()).and_then(|it| it.gateway);
+        let Some(claim) = router.and_then(|ip| Claim::new(&interface, ip).and_then(Claim::filtered).ok()) else {
+            return Grade::Unknown;
+        };
+        let own = beside(claim.ip).map(|own| own.ip);
+        let is_answered = |_| {
+            claim.ask_from(own);
+            std::thread::sleep(ANSWER_WITHIN);
+            claim.owner(std::slice::from_ref(&interface)).is_some()
+        };
+        if (0..REQUESTS).any(is_answered) {
+            self.witness = router;
+            Grade::Good
+        } else if self.witness == router {
+            Grade::Silent
+        } else {
+            Grade::Unknown
+        }
+    }
+}
+
+/// The tests of the clients' network.
+pub struct UplinkTests {
+    thread: Worker<(Clients, u64), Uplink>,
+    last: Option<Uplink>,
+    is_busy: bool,
+}
+
+impl UplinkTests {
+    /// Starts the thread.
+    pub fn start() -> io::Result<UplinkTests> {
+        let mut tester = Tester::default();
+        let test = move |(clients, tested_ms)| Uplink { grade: tester.test(clients), tested_ms };
+        Ok(UplinkTests { thread: Worker::start_ordinary("uplink", test)?, last: None, is_busy: false })
+    }
+
+    /// Returns a new result, or begins a test if one is due. `in_doubt`: a peer is silent.
+    pub fn turn(&mut self, now_ms: u64, in_doubt: bool, cluster: &Cluster, node: NodeId) -> Option<Uplink> {
+        if let Some(uplink) = self.thread.collect() {
+            (self.last, self.is_busy) = (Some(uplink), false);
+            return self.last;
+        }
+        let every_ms = |last: Uplink| if in_doubt || last.grade < Grade::Unknown { ALERT_MS } else { CALM_MS };
+        let is_due = self.last.is_none_or(|last| now_ms >= last.tested_ms + every_ms(last));
+        if is_due && !self.is_busy && cluster.qdisk.is_some() {
+            self.is_busy = self.thread.submit((Clients::of(cluster, node), now_ms)).is_ok();
+        }
+        None
+    }
+
+    /// Wakes the task when there is a result.
+    pub fn poll(&self, cx: &mut Context<'_>) -> bool {
+        self.thread.poll_done(cx).is_ready()
+    }
+}
