@@ -2,7 +2,7 @@
 
 use quorate::base::directives::{Directive, ServiceRequest, Verb};
 use quorate::base::service::{
-    Failure, Fault, Obstacle, OnStuck, Operation, Order, Outcome, Plan, ServiceReport, State,
+    Failure, Fault, Finding, Obstacle, OnStuck, Operation, Order, Outcome, Plan, Record, ServiceReport, State,
 };
 use quorate::base::{Directives, NodeId, ServiceId, ServiceSet, ViewId};
 use quorate::config::service::{Kind, Resources, Services};
@@ -22,6 +22,8 @@ pub fn configured() -> Services {
         check_ms: 500,
         check_timeout_ms: 1000,
         trust_stop: false,
+        exclusive: None,
+        monitor_link: None,
     };
     let mut services = Services::NONE;
     for (index, name) in (0u16..).zip(NAMES) {
@@ -31,6 +33,8 @@ pub fn configured() -> Services {
             nodes: (1..=index as u8).filter_map(NodeId::new).collect(),
             failback: index == 2,
             apart_from: if index == 2 { ServiceSet::of(1) } else { ServiceSet::EMPTY },
+            prefer_apart_from: ServiceSet::EMPTY,
+            disks: None,
             outside: index == 1,
             restarts: index,
             restart_window_ms: 10_000,
@@ -67,14 +71,22 @@ pub fn directives(input: &mut Input<'_>) -> Directives {
 
 fn fault(input: &mut Input<'_>) -> Fault {
     let code = input.peek();
-    input.pick(&[Fault::TimedOut, Fault::NoLink, Fault::NotRunning, Fault::Exit(code), Fault::Errno(code)])
+    input.pick(&[
+        Fault::TimedOut,
+        Fault::NoLink,
+        Fault::NotRunning,
+        Fault::Upgraded,
+        Fault::Exit(code),
+        Fault::Errno(code),
+    ])
 }
 
 pub fn outcome(input: &mut Input<'_>) -> Outcome {
     match input.u8() {
         ..0xa8 => Outcome::Done,
         0xa8..0xb0 => Outcome::DoneAfterIoError,
-        0xb0..0xc0 => Outcome::Found,
+        0xb0..0xb8 => Outcome::Found,
+        0xb8..0xc0 => Outcome::FoundExclusive,
         _ => Outcome::Failed(fault(input)),
     }
 }
@@ -87,7 +99,8 @@ fn service_report(input: &mut Input<'_>) -> ServiceReport {
     }
     let operation = input.pick(&[Operation::Probe, Operation::Start, Operation::Check, Operation::Stop]);
     let failure = Failure { resource: input.u8(), operation, fault: fault(input) };
-    let obstacles = [Obstacle::Booting, Obstacle::NoDisk, Obstacle::Apart(service(input)), Obstacle::Failed(failure)];
+    let obstacles =
+        [Obstacle::Booting, Obstacle::NoDisk(input.peek()), Obstacle::Apart(service(input)), Obstacle::Failed(failure)];
     ServiceReport {
         state,
         busy: input.flag(),
@@ -97,6 +110,15 @@ fn service_report(input: &mut Input<'_>) -> ServiceReport {
         on_stuck: input.pick(&[OnStuck::ResetOnce, OnStuck::Ask, OnStuck::Reset]),
         tainted: input.peek() & 0x80 != 0,
         was_here: input.flag(),
+        was_well: input.flag(),
+        overdue: input.flag().then(|| input.u8()),
+        finding: input.flag().then(|| Finding {
+            resource: input.u8(),
+            exclusive: input.flag(),
+            confirmed: input.flag(),
+            in_order: input.flag(),
+        }),
+        record: input.pick(&[Record::HasRun, Record::Untried, Record::RunsForADay]),
     }
 }
 
@@ -109,5 +131,6 @@ pub fn report(input: &mut Input<'_>, view: ViewId, version: u32, mut plan: Plan)
     }
     let on = |index| if index < NAMES.len() { service_report(input) } else { ServiceReport::default() };
     let services = std::array::from_fn(on);
-    ServicesReport { view, version, plan, services, request: input.flag().then(|| request(input)) }
+    let outdated = input.flag().then(|| (service(input), State::Stuck));
+    ServicesReport { view, version, plan, services, outdated, request: input.flag().then(|| request(input)) }
 }

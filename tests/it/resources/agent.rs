@@ -22,7 +22,16 @@ status) [ -e /run/$QUORATE_SELF ] || exit 3;;
 esac";
 
 pub fn resource(kind: Kind) -> Resource {
-    Resource { kind, start_ms: LONG_MS, stop_ms: LONG_MS, check_ms: 200, check_timeout_ms: LONG_MS, trust_stop: false }
+    Resource {
+        kind,
+        start_ms: LONG_MS,
+        stop_ms: LONG_MS,
+        check_ms: 200,
+        check_timeout_ms: LONG_MS,
+        trust_stop: false,
+        exclusive: None,
+        monitor_link: None,
+    }
 }
 
 fn program() -> Resource {
@@ -36,6 +45,8 @@ pub fn service(resources: &[Resource]) -> Service {
         nodes: Default::default(),
         failback: false,
         apart_from: Default::default(),
+        prefer_apart_from: Default::default(),
+        disks: None,
         outside: false,
         restarts: 9,
         restart_window_ms: LONG_MS,

@@ -147,7 +147,10 @@ impl Rig {
             trust_stop: false,
             outside: false,
             check_ms: 5_000,
-            deadline_ms: 0,
+            limit_ms: 0,
+            exclusive: false,
+            is_forgotten: false,
+            disks: quorate::base::DiskSet::ALL,
             lease_ms: boottime_ms() + u64::from(LONG_MS),
             node: text("my-vm1"),
             data: Default::default(),
@@ -165,8 +168,8 @@ impl Rig {
     pub fn begin(&self, operation: Operation) -> Running {
         let (socket, theirs) =
             socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None).unwrap();
-        let (deadline_ms, memory) = (boottime_ms() + self.limit_ms, self.memory.get());
-        let task = Task { operation, deadline_ms, memory, ..self.task.clone() };
+        let (limit_ms, memory) = (self.limit_ms, self.memory.get());
+        let task = Task { operation, limit_ms, memory, ..self.task.clone() };
         task::send(socket.as_fd(), &task).unwrap();
         let lines = memfd_create("lines", MemfdFlags::CLOEXEC).unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));

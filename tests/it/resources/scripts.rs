@@ -43,7 +43,8 @@ fn a_program_speaks_the_codes_of_an_init_script() {
 #[test]
 fn a_resource_agent_gets_its_environment_and_speaks_its_codes() {
     isolated(|| {
-        let mut rig = Rig::new(Kind::Agent { agent: text("lab:thing"), parameters: text("a=b=c d\0e=") });
+        let mut rig =
+            Rig::new(Kind::Agent { agent: text("lab:thing"), name: text(""), parameters: text("a=b=c d\0e=") });
         rig.task.dependent = true;
         rig.expect(Probe, Failed(NotInstalled));
         for (operation, code, want, called) in [
@@ -67,7 +68,7 @@ fn a_resource_agent_gets_its_environment_and_speaks_its_codes() {
 #[test]
 fn a_resource_agent_cleans_up_after_a_crash_before_it_starts() {
     isolated(|| {
-        let rig = Rig::new(Kind::Agent { agent: text("lab:thing"), parameters: text("") });
+        let rig = Rig::new(Kind::Agent { agent: text("lab:thing"), name: text(""), parameters: text("") });
         script("/run/ocf/resource.d/lab/thing", "echo $1 >>/run/calls; [ $1 != monitor ]");
         rig.expect(Probe, Done);
         rig.expect(Start, Done);

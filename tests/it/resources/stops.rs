@@ -195,7 +195,7 @@ fn a_resource_agent_must_succeed_in_stopping_what_has_crashed() {
     isolated(|| {
         let mut daemon = Daemon::new("web");
         sh("mkdir -p /run/ocf/resource.d/lab; cp /run/web/init /run/ocf/resource.d/lab/thing");
-        daemon.rig.task.kind = Kind::Agent { agent: text("lab:thing"), parameters: text("") };
+        daemon.rig.task.kind = Kind::Agent { agent: text("lab:thing"), name: text(""), parameters: text("") };
         for (stop, monitor, want) in [(1, 1, Failed(Exit(1))), (0, 1, Done), (1, 7, Done)] {
             daemon.on("monitor", "exit 0").start();
             daemon.on("stop", &format!("exit {stop}")).on("monitor", &format!("exit {monitor}"));

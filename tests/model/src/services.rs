@@ -2,7 +2,7 @@
 //!
 //! Views are given, with the guarantees of I1 to I4: a view is active when all its members follow it, and all other
 //! nodes are fenced then. An evicted node keeps running, and believes that it has quorum. Of each node's reports the
-//! last two may arrive, at any time and in any order. Time stands still, so no pause ends and no periodic check runs,
+//! last two may arrive, at any time and in any order. Time stands still, so no pause ends, no probe is repeated,
 //! and a taint ends only with a fence.
 
 use std::rc::Rc;
@@ -10,10 +10,10 @@ use std::rc::Rc;
 use quorate::base::directives::{Flags, ServiceRequest, Verb};
 use quorate::base::service::{Fault, Operation, Outcome, State};
 use quorate::base::{
-    ConfigStamp, Directives, Incarnation, Incarnations, NodeId, NodeSet, ServiceId, Term, View, ViewId,
+    ConfigStamp, Directives, DiskSet, Incarnation, Incarnations, NodeId, NodeSet, ServiceId, Term, View, ViewId,
 };
 use quorate::cluster::event::{Op, System};
-use quorate::cluster::services::spec::{ResourceSpec, ServiceSpec};
+use quorate::cluster::services::spec::{ResourceSpec, Role, ServiceSpec};
 use quorate::cluster::services::{Context, Effects, Services};
 use quorate::cluster::trace::ServiceEvent;
 use quorate::config::{TIMING, Timing};
@@ -28,7 +28,7 @@ struct Budget {
     views: u8,
     /// Reboots of evicted nodes.
     boots: u8,
-    /// Starts and stops that fail.
+    /// Starts, checks and stops that fail.
     failures: u8,
     /// Paths to the data disk that fail.
     disk_faults: u8,
@@ -112,6 +112,8 @@ pub struct World {
     /// The latest committed view.
     view: View,
     outside: bool,
+    /// A check is always due, and may fail. No node is reset for a service that has passed none.
+    has_checks: bool,
     budget: Budget,
     resets: u8,
     /// The operator's last request, the node on which it was made, and whether that has reported it done.
@@ -169,7 +171,8 @@ impl World {
             directives: Directives::NONE,
         };
         let machines = (0..nodes).map(|_| Rc::default()).collect();
-        let mut world = World { machines, view, outside, budget, resets: 0, asked: None };
+        let mut world =
+            World { machines, view, outside, has_checks: budget.failures > 0, budget, resets: 0, asked: None };
         // Every node knows that the first view is active, and has probed. None has heard of the others.
         for step in
             (0..nodes).map(Step::Learn).chain((0..nodes).flat_map(|node| [Step::Learn(node), Step::Finish(node, true)]))
@@ -181,7 +184,9 @@ impl World {
 
     /// The service under this view. It prefers the last node, and after it was renamed the first.
     fn specs(&self, view: &View) -> [ServiceSpec; 1] {
-        let resource = ResourceSpec { endpoint: false, start_ms: 1, stop_ms: 1, check_ms: 1, check_timeout_ms: 1 };
+        let check_ms = (!self.has_checks).into();
+        let resource =
+            ResourceSpec { role: Role::Writer, digest: 0, start_ms: 1, stop_ms: 1, check_ms, check_timeout_ms: 1 };
         let nodes = (0..self.machines.len()).map(id);
         [ServiceSpec {
             id: ServiceId(view.config.version as u16),
@@ -190,6 +195,8 @@ impl World {
             nodes: if view.config.version == 1 { nodes.rev().collect() } else { nodes.collect() },
             failback: true,
             apart_from: Default::default(),
+            prefer_apart_from: Default::default(),
+            disks: DiskSet::ALL,
             outside: self.outside,
             restarts: 0,
             restart_window_ms: 1,
@@ -247,8 +254,9 @@ impl World {
             active,
             quorate: true,
             gate_open: true,
-            disks_ok: path != Path::Failed,
-            disks_read_ms: if path == Path::Works { u64::MAX } else { 0 },
+            lost_disks: if path == Path::Failed { DiskSet::ALL } else { DiskSet::EMPTY },
+            disks_read_ms: [if path == Path::Works { u64::MAX } else { 0 }; _],
+            may_amend: true,
             leased: true,
             endpoints_free: true,
             resettable: if view.members.count() > 1 { view.members } else { NodeSet::EMPTY },
@@ -324,7 +332,7 @@ impl Model for World {
             offer(!member && leads && budget.boots > 0, Step::Boot(node));
             let operation = machine.resource.operation;
             offer(operation.is_some(), Step::Finish(node, true));
-            offer(budget.failures > 0 && operation.is_some_and(|it| !it.only_reads()), Step::Finish(node, false));
+            offer(budget.failures > 0 && operation.is_some_and(|it| it != Operation::Probe), Step::Finish(node, false));
             for (from, age) in (0..self.machines.len()).flat_map(|from| [(from, 0), (from, 1)]) {
                 offer(self.is_news(from, node, age), Step::Deliver(from, node, age));
             }

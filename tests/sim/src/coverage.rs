@@ -46,6 +46,7 @@ kinds! {
     "expect pause" = Event::ExpectPause(_),
     "leave" = Event::Leave,
     "score" = Event::Score(_),
+    "uplink" = Event::Uplink(_),
     "configuration" = Event::Config(_),
     "lockspace online" = Event::LockspaceOnline(_),
     "lockspace offline" = Event::LockspaceOffline { failed: false, .. },
@@ -59,6 +60,7 @@ kinds! {
     "request" = Event::ServiceRequest(_),
     "resource done" = Event::ResourceDone { outcome: Outcome::Done, .. },
     "resource found" = Event::ResourceDone { outcome: Outcome::Found, .. },
+    "exclusive resource found" = Event::ResourceDone { outcome: Outcome::FoundExclusive, .. },
     "resource done after an error" = Event::ResourceDone { outcome: Outcome::DoneAfterIoError, .. },
     "resource failed" = Event::ResourceDone { outcome: Outcome::Failed(_), .. },
 }

@@ -53,6 +53,8 @@ pub struct Options {
     pub sector_bytes: u32,
     /// Nodes test a router, and claim the qdisk only while it answers.
     pub heuristics: bool,
+    /// The clients' network has a router that answers.
+    pub router: bool,
     /// The number of data disks, 1..=8.
     pub data_disks: u8,
     /// The qdisk is on the LUN of the first data disk, whose reservation refuses slot writes of unregistered nodes.
@@ -154,6 +156,7 @@ impl Options {
             qdisk_adopted: true,
             sector_bytes: 512,
             heuristics: true,
+            router: true,
             data_disks: 1,
             shares_lun: false,
             wait_for_all: false,
@@ -301,6 +304,7 @@ impl Options {
         // Each attempt to form a view takes a few suspect times.
         self.heal_within += 15 * (self.timing.suspect_ms() * MS - S);
         self.heuristics = rng.below(6) != 0;
+        self.router = !self.seed.is_multiple_of(5);
     }
 
     /// The platform, its paths and its speed.
@@ -359,6 +363,7 @@ impl Options {
             faults_for: Micros::MAX,
             timing: TIMING,
             heuristics: !seed.is_multiple_of(3),
+            router: !seed.is_multiple_of(2),
             sector_bytes: drawn.sector_bytes,
             data_disks: drawn.data_disks,
             shares_lun: drawn.shares_lun,

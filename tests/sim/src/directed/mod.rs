@@ -20,6 +20,7 @@ mod lockspaces;
 mod losses;
 mod luns;
 mod multipath;
+mod no_harm;
 mod nvme;
 mod orders;
 mod outages;
@@ -45,6 +46,7 @@ use lockspaces::*;
 use losses::*;
 use luns::*;
 use multipath::*;
+use no_harm::*;
 use nvme::*;
 use orders::*;
 use outages::*;
@@ -387,6 +389,27 @@ macro_rules! each_directed_scenario {
             place_drain_outlasts_a_reboot,
             place_restarts_come_before_a_move,
             place_pauses_grow,
+            s2_stray_is_stopped_once_and_the_owner_never,
+            s2_passing_finding_stops_nothing,
+            s2_mount_behind_a_stray_is_a_conflict,
+            s2_strays_are_stopped_before_a_failover,
+            s2_stuck_stray_costs_the_owner_nothing,
+            s3_failed_failback_pins_the_service,
+            s3_failed_restart_resets_only_for_a_failback,
+            s3_untried_service_resets_no_node,
+            s3_record_outlives_the_owner,
+            s3_healthy_services_come_before_a_reset,
+            s4_pause_in_a_check_restarts_nothing,
+            s4_long_repair_runs_once,
+            s6_dead_disk_suspends_only_its_services,
+            s7_tie_goes_to_the_side_of_the_clients,
+            s7_first_port_waits_for_the_second,
+            s7_tie_delays_neither_a_death_nor_an_operator,
+            s8_stuck_definition_blocks_only_what_it_may_hold,
+            s8_address_of_a_stuck_definition_waits,
+            s10_service_runs_only_with_its_required_mount,
+            s10_preference_to_be_apart_keeps_nothing_down,
+            place_upgrade_is_no_failure,
             place_unfit_node_is_skipped,
             place_outage_of_the_owner_moves_the_service,
             place_outage_of_all_moves_nothing,

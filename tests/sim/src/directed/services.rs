@@ -33,11 +33,11 @@ pub(super) fn booting(options: Options, specs: &[ServiceSpec]) -> World {
     World::with_services(Options { trace: std::env::var_os("SIM_TRACE").is_some(), ..options }, specs)
 }
 
-/// A cluster in which the first service runs on node 2.
+/// A cluster in which the first service runs on node 2, and has passed its checks.
 pub(super) fn running_in(options: Options, specs: &[ServiceSpec]) -> World {
     let mut world = booting(options, specs);
     arrives(&mut world, 2);
-    wait(&mut world, S);
+    wait(&mut world, 3 * S);
     world
 }
 
@@ -113,14 +113,14 @@ pub(super) fn cut_all(world: &mut World, cut: bool) {
 }
 
 /// The mount fails, and no node can unmount it.
-fn wedge(world: &mut World) {
+pub(super) fn wedge(world: &mut World) {
     world.add_defect(Defect::Hangs(Stop), set(&[1, 2, 3]), MOUNT, FOREVER);
     world.end_resource(MOUNT);
 }
 
 /// After a while, this many nodes have reset themselves in all.
 #[track_caller]
-fn expect_resets(world: &mut World, count: u64) {
+pub(super) fn expect_resets(world: &mut World, count: u64) {
     wait(world, 40 * S);
     assert_eq!(world.counters.self_fences.values().sum::<u64>(), count, "{:?}", world.counters.self_fences);
 }
@@ -271,7 +271,7 @@ pub(super) fn v4_service_found_on_one_node_is_kept() {
     let mut world = running(&[web(&[2, 3])]);
     command(&mut world, Verb::Stop, 0);
     wait(&mut world, S);
-    world.start_by_hand(node(3), MOUNT);
+    [GROUP, MOUNT].into_iter().for_each(|resource| world.start_by_hand(node(3), resource));
     stays(&mut world.clone(), 40 * S);
     world.add_defect(Defect::Slow, set(&[3]), GROUP, FOREVER);
     command(&mut world, Verb::Start, 0);
@@ -284,7 +284,7 @@ pub(super) fn v4_service_found_during_a_pause_is_adopted() {
     let mut world = running(&[ServiceSpec { restarts: 0, ..web(&[2]) }]);
     world.end_resource(DAEMON);
     reach(&mut world, "given up", |world| world.holders_of(GROUP).is_empty());
-    world.start_by_hand(node(2), GROUP);
+    [GROUP, MOUNT].into_iter().for_each(|resource| world.start_by_hand(node(2), resource));
     arrives(&mut world, 2);
 }
 

@@ -53,6 +53,7 @@ fn play(specs: &[ServiceSpec], script: &str) {
                     version: if age == "overtaken" { 0 } else { number },
                     plan: Plan { number: plan.parse().unwrap(), ..Plan::default() },
                     services: std::array::from_fn(|index| parse_report(words.get(index).unwrap_or(&"stopped"))),
+                    outdated: None,
                     request: None,
                 };
                 services.reported(node(from.parse().unwrap()), &report, specs, &mut Discard);
@@ -68,8 +69,9 @@ fn play(specs: &[ServiceSpec], script: &str) {
             active: true,
             quorate: true,
             gate_open: true,
-            disks_ok: true,
-            disks_read_ms: u64::MAX,
+            lost_disks: Default::default(),
+            disks_read_ms: [u64::MAX; _],
+            may_amend: true,
             leased: true,
             endpoints_free: true,
             resettable: NodeSet::EMPTY,

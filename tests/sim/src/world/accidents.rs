@@ -5,7 +5,6 @@
 //! and all members work again within a bound (L1).
 
 use quorate::base::{NodeId, NodeSet};
-use quorate::cluster::HOLD_DOWN_MS;
 use quorate::cluster::status::Waiting;
 use quorate::disk::{NodeFlags, SlotRead};
 use quorate::scsi::target::Personality;
@@ -48,13 +47,9 @@ impl World {
         self.finish()
     }
 
-    /// O1 to O5. The outage is as long as docs/reference/limits.md promises to tolerate in this cluster.
+    /// O1 to O5, and S7.
     fn switch_restarts(&mut self, with_disks: bool) {
-        let longest = match self.options.nodes {
-            _ if self.options.heuristics || !self.options.qdisk => 60 * S,
-            2 => self.settings.timing.tolerated_pause_ms() * MS,
-            _ => HOLD_DOWN_MS * MS,
-        };
+        let longest = 60 * S;
         self.silence_switch(with_disks);
         // The hardest outage ends just as the first peers are lost.
         let about_suspect = self.settings.timing.silence_ms() * MS - self.rng.below(500 * MS);

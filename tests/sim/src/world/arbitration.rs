@@ -3,8 +3,8 @@
 //! get it within a bounded time.
 
 use quorate::base::{NodeId, NodeSet};
-use quorate::cluster::HOLD_DOWN_MS;
 use quorate::cluster::status::Tolerance;
+use quorate::cluster::{BLIND_TIE_MS, HOLD_DOWN_MS};
 
 use super::{Device, Mend, World, node_id};
 use crate::options::Fault;
@@ -307,7 +307,8 @@ impl World {
     /// claim it.
     fn can_survive(&self, split: &Split, side: NodeSet) -> bool {
         let votes = |nodes: NodeSet| nodes.iter().map(|node| u32::from(self.settings.votes[node.index()])).sum::<u32>();
-        let is_low = |node: NodeId| self.options.heuristics && split.low[node.index()];
+        // Without heuristics, such a node has lost the clients' network. If all have, none wins a tie (rule S7).
+        let is_low = |node: NodeId| (self.options.heuristics || !split.low.contains(&false)) && split.low[node.index()];
         let claims = side.iter().any(|node| !split.cut_off[node.index()] && !is_low(node));
         let qdisk = self.settings.qdisk.map_or(0, |qdisk| u32::from(qdisk.votes));
         let expected = votes(self.settings.nodes) + qdisk;
@@ -338,6 +339,7 @@ impl World {
         let candidates = self.machines.len() as u64;
         // A side that can be outvoted by all others together may be the isolated one, and first waits to find out.
         let agreement = 2 * suspect + 4 * interval + (candidates + 1) * suspect + 2 * 4 * suspect + 2 * S;
-        HOLD_DOWN_MS * MS + agreement + self.options.longest_drain()
+        let tie_ms = if self.options.heuristics || self.options.router { 0 } else { BLIND_TIE_MS };
+        (HOLD_DOWN_MS + tie_ms) * MS + agreement + self.options.longest_drain()
     }
 }

@@ -67,6 +67,8 @@ pub(super) enum Due {
     Flap { node: usize, until: Micros },
     /// Heuristics that were run ahead of schedule return their results.
     Answer { node: usize, boot: u32 },
+    /// A test of the clients' network ends.
+    Uplink { node: usize, boot: u32, uplink: quorate::cluster::event::Uplink },
     /// All heuristics have failed during this silence of the switch.
     NoRouter(u64),
     /// An attacker sends a frame.
@@ -149,6 +151,7 @@ impl World {
             Due::ConfirmOff { until } => self.confirm_all_off(until),
             Due::Flap { node, until } => self.flap(node, until),
             Due::Answer { node, boot } => self.heuristics_answer(node, boot),
+            Due::Uplink { node, boot, uplink } => self.uplink_tested(node, boot, uplink),
             Due::NoRouter(silence) => self.no_router(silence),
             Due::Forge { until } => self.forge(until),
             Due::Nemesis => self.inject_next_fault(),

@@ -8,7 +8,7 @@ use quorate::base::limits::DATA_DISKS_MAX;
 use quorate::base::service::Outcome;
 use quorate::base::trace::Ring;
 use quorate::base::{Incarnation, LockspaceError, LockspaceName, NodeId, Phase, PrKey, Roster, Term, View, ViewId};
-use quorate::cluster::event::{Op, Score, SelfFence, System};
+use quorate::cluster::event::{Grade, Op, Score, SelfFence, System, Uplink};
 use quorate::cluster::status::Status;
 use quorate::cluster::trace::{ServiceEvent, Trace};
 use quorate::cluster::{Action, Event, Node, Settings};
@@ -33,6 +33,7 @@ pub(super) enum Input {
     QdiskRead(Op, Result<Box<Image>, DiskError>),
     PrDone(u8, Op, Box<PrOutcome>),
     Score(Score),
+    Uplink(Uplink),
     Fence(NodeId),
     Leave,
     ConfirmOff(NodeId),
@@ -98,6 +99,10 @@ pub(super) struct Machine {
     pub passed_ms: Option<u64>,
     /// The heuristics are being run out of turn.
     pub asking: bool,
+    /// What a test of its cable to the clients would show if there is a router.
+    pub cable: Grade,
+    /// The last result of that test, and the boot that has got it. `None` while one is running.
+    pub uplink: Option<(Grade, u32)>,
     pub wire: Option<Wire>,
     pub pauses: u64,
     /// When the machine's current uninterrupted run began.
@@ -205,6 +210,8 @@ impl Machine {
             score: 1,
             passed_ms: None,
             asking: false,
+            cable: Grade::Good,
+            uplink: Some((Grade::Down, 0)),
             wire: None,
             pauses: 0,
             well_since: 0,
@@ -418,6 +425,7 @@ impl World {
             }
             Input::PrDone(disk, op, outcome) => Event::PrDone { disk: *disk, op: *op, outcome: (**outcome).clone() },
             Input::Score(score) => Event::Score(*score),
+            Input::Uplink(uplink) => Event::Uplink(*uplink),
             Input::Fence(victim) => Event::Fence(*victim),
             Input::Leave => Event::Leave,
             Input::ConfirmOff(victim) => Event::ConfirmOff(*victim),
@@ -480,6 +488,7 @@ impl World {
         }
         self.read_traces(node);
         self.ask_heuristics(node);
+        self.test_uplink(node);
         if let Some(ungreeted) = ungreeted {
             self.greet(node, &ungreeted);
         }

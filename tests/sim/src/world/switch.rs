@@ -1,7 +1,8 @@
 //! A switch that connects all nodes. The router that their heuristics test is behind it, and in some runs so are their
 //! disks.
 
-use quorate::cluster::event::Score;
+use quorate::base::NodeId;
+use quorate::cluster::event::{Grade, Score, Uplink};
 
 use super::machine::Input;
 use super::{Due, Mend, World};
@@ -79,7 +80,7 @@ impl World {
     /// The current result of a node's heuristics.
     pub(super) fn score_of(&mut self, node: usize) -> Score {
         let now = self.now;
-        let good = !self.switch_silent;
+        let good = !self.switch_silent && self.machines[node].cable == Grade::Good;
         let machine = &mut self.machines[node];
         machine.passed_ms = (good && machine.score > 0).then(|| machine.clock.ms(now));
         Score { sum: machine.score, passed_ms: machine.passed_ms }
@@ -95,6 +96,39 @@ impl World {
         machine.asking = true;
         let after = if machine.passed_ms.is_some() { MS } else { AGAIN_AFTER };
         self.queue.push(self.now + after, Due::Answer { node, boot: machine.boot });
+    }
+
+    /// Sets the state of the node's cable to the clients and their router. The cluster's frames are not affected.
+    pub fn set_cable(&mut self, node: NodeId, cable: Grade) {
+        self.machines[node.index()].cable = cable;
+    }
+
+    /// Begins a test of the clients' network if the agent would. Without heuristics, a fault of the score hits that
+    /// network instead.
+    pub(super) fn test_uplink(&mut self, node: usize) {
+        let machine = &mut self.machines[node];
+        let Some((core, (last, boot))) = machine.node.as_ref().zip(machine.uplink) else { return };
+        let is_due = last < Grade::Unknown || boot != machine.boot || core.doubts_network();
+        // With heuristics only the carrier counts.
+        let matters =
+            !self.options.heuristics || machine.cable == Grade::Down || (last, boot) == (Grade::Down, machine.boot);
+        if !(matters && is_due) {
+            return;
+        }
+        let (grade, took) = match machine.cable {
+            Grade::Down => (Grade::Down, 500 * MS),
+            _ if !self.options.router => (if machine.score == 0 { Grade::Down } else { Grade::Unknown }, 500 * MS),
+            Grade::Good if !self.switch_silent && machine.score > 0 => (Grade::Good, 500 * MS),
+            _ => (Grade::Silent, 800 * MS),
+        };
+        machine.uplink = None;
+        let uplink = Uplink { grade, tested_ms: machine.clock.ms(self.now) };
+        self.queue.push(self.now + took, Due::Uplink { node, boot: machine.boot, uplink });
+    }
+
+    pub(super) fn uplink_tested(&mut self, node: usize, boot: u32, uplink: Uplink) {
+        self.machines[node].uplink = Some((uplink.grade, boot));
+        self.give(node, boot, Input::Uplink(uplink));
     }
 
     pub(super) fn heuristics_answer(&mut self, node: usize, boot: u32) {

@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate::base::service::{Fault, Operation, Outcome};
 use quorate::base::{NodeId, NodeSet, ServiceId, ViewId};
 use quorate::cluster::event::{Op, System};
+use quorate::cluster::services::Supervised;
 use quorate::cluster::services::spec::ServiceSpec;
 
 use super::progress::Reasons;
-use super::specs::{is_endpoint, is_mount, resources_of};
+use super::specs::{is_endpoint, is_mount, is_required, resources_of};
 use super::{Call, Defect, Resource};
 use crate::fault::DeadStop;
 use crate::queue::{MS, Micros, S};
@@ -37,6 +38,8 @@ pub(super) struct Job {
     /// When it ends unless it hangs.
     ready: Micros,
     deadline: Micros,
+    /// The same by the machine's clock.
+    deadline_ms: u64,
 }
 
 /// The operating system of a machine in one boot.
@@ -48,7 +51,6 @@ pub struct Host {
     pub(super) stuck: BTreeSet<Resource>,
     /// The configuration by which the agent finds a service's resources.
     pub(super) specs: Vec<ServiceSpec>,
-    version: u32,
     /// When the system has finished booting.
     up_at: Micros,
     pub(super) shutting_down: bool,
@@ -64,8 +66,14 @@ impl Host {
         self.held.range(resources_of(spec)).next().is_some()
     }
 
+    /// Does it hold a part of the service that its agent has started?
+    pub(super) fn owns(&self, spec: &ServiceSpec) -> bool {
+        self.held.range(resources_of(spec)).any(|(_, held)| held.origin.is_some())
+    }
+
     pub(super) fn runs(&self, spec: &ServiceSpec) -> bool {
-        resources_of(spec).all(|resource| self.held.get(&resource).is_some_and(|held| held.works))
+        resources_of(spec)
+            .all(|resource| is_required(resource) || self.held.get(&resource).is_some_and(|held| held.works))
     }
 }
 
@@ -75,6 +83,8 @@ impl World {
             let length = self.services.rng.magnitude(100 * MS, 25 * S);
             self.delay_system(node_id(node), length);
         }
+        let enabled: Vec<_> = self.defects_of(node, Defect::Enabled).collect();
+        enabled.into_iter().for_each(|(daemon, _)| self.start_by_hand(node_id(node), daemon));
     }
 
     /// The operating system of a node that has just booted is up after this time.
@@ -101,9 +111,11 @@ impl World {
         }
         let machine = &mut self.machines[node];
         let Some(core) = &machine.node else { return };
-        if ![0, machine.host.version].contains(&core.supervised_version()) {
-            assert_eq!(core.supervised_version(), core.settings().config_version, "the agent has no other");
-            (machine.host.version, machine.host.specs) = (core.supervised_version(), core.settings().services.to_vec());
+        let specs = || core.supervised().map(|it| it.spec);
+        if !specs().eq(&machine.host.specs) {
+            let is_known = |spec| machine.host.specs.contains(spec) || core.settings().services.contains(spec);
+            assert!(specs().all(is_known), "the agent has no other definition");
+            machine.host.specs = specs().cloned().collect();
         }
         self.note_reasons(node, input);
     }
@@ -126,13 +138,14 @@ impl World {
             self.fail_service("V1", format!("n{}: {operation:?} of resource {resource} comes too early", node + 1));
         }
         let call = Call { at: self.now, node: node_id(node), resource, operation };
-        self.services.calls.push(call);
         if !operation.only_reads() {
             self.count_service(if operation == Operation::Start { "starts" } else { "stops" });
             self.log(|| format!("n{}: {operation:?} resource {resource} of {service:?} (op {op})", node + 1));
         }
         self.check_call(call, &spec, view);
-        self.check_reason(call, service, view);
+        self.check_reason(call, &spec, view);
+        self.services.calls.push(call);
+        let deadline_ms = self.machines[node].clock.ms(self.now) + u64::from(timeout_ms);
         let slow = self.has_defect(node, resource, Defect::Slow);
         let ready =
             self.now + if slow { self.services.rng.between(S, 4 * S) } else { self.services.rng.between(MS, 40 * MS) };
@@ -146,8 +159,9 @@ impl World {
             operation,
             ready,
             deadline: self.now + u64::from(timeout_ms) * MS,
+            deadline_ms,
         });
-        if operation == Operation::Start {
+        if operation == Operation::Start && !is_required(resource) {
             host.stuck.remove(&resource);
             host.held.insert(resource, Held { works: false, origin: Some((service, view)), since: self.now });
             self.check_holders();
@@ -181,12 +195,18 @@ impl World {
 
     fn next_result(&mut self, node: usize) -> Option<Input> {
         let mut ready = self.machines[node].host.jobs.iter().filter(|job| self.now >= job.ready);
-        let (Job { op, service, resource, operation, .. }, outcome) = ready.find_map(|job| {
-            let timeout = (self.now >= job.deadline).then_some(Outcome::Failed(Fault::TimedOut));
+        let (Job { op, service, resource, operation, deadline_ms, .. }, outcome) = ready.find_map(|job| {
+            let timeout =
+                (self.now >= job.deadline && !self.is_repairing(node, job)).then_some(Outcome::Failed(Fault::TimedOut));
             Some((*job, self.outcome(node, job).or(timeout)?))
         })?;
-        let host = &mut self.machines[node].host;
+        let machine = &mut self.machines[node];
+        let host = &mut machine.host;
         host.jobs.retain(|job| job.op != op);
+        if operation == Operation::Check && machine.clock.ms(self.now) > deadline_ms + 1_000 {
+            // The script's own timeout has counted a pause. That is no reason for a stop.
+            return Some(Input::ResourceDone(op, Outcome::Failed(Fault::TimedOut)));
+        }
         match (operation, outcome) {
             (Operation::Start, Outcome::Done) => _ = host.held.entry(resource).and_modify(|held| held.works = true),
             (Operation::Stop, Outcome::Done | Outcome::DoneAfterIoError) => {
@@ -198,6 +218,7 @@ impl World {
                     self.disks[disk].paths[node].gave_up = outcome == Outcome::Done;
                 }
             }
+            (Operation::Check, Outcome::Done) => _ = self.services.checked.insert(resource),
             (Operation::Stop, _) => _ = host.stuck.insert(resource),
             _ => {}
         }
@@ -207,11 +228,23 @@ impl World {
         }
         if let Outcome::Failed(fault) = outcome
             && operation != Operation::Probe
+            && fault != Fault::Upgrading
         {
-            host.reasons.failed(service, fault);
+            host.reasons.failed(service, fault == Fault::NoLink || is_required(resource));
             self.count_service(format!("failed {operation:?}s").to_lowercase());
         }
         Some(Input::ResourceDone(op, outcome))
+    }
+
+    fn supervised(&self, node: usize, job: &Job) -> Option<Supervised<'_>> {
+        self.machines[node].node.as_ref()?.supervised().find(|it| it.spec.id == job.service)
+    }
+
+    /// Does the agent let this operation go on past its limit?
+    fn is_repairing(&self, node: usize, job: &Job) -> bool {
+        job.operation == Operation::Start
+            && self.has_defect(node, job.resource, Defect::NeedsRepair)
+            && self.supervised(node, job).is_some_and(|it| it.is_starting)
     }
 
     /// The result of an operation if it ended now; `None` while it hangs.
@@ -224,11 +257,21 @@ impl World {
         let (disk, dead_stop) = (&self.disks[index], self.options.dead_stop);
         let path = &disk.paths[node];
         let is_dead = !endpoint && (path.unplugged || path.hung_until > self.now);
+        let is_forgotten = || job.resource % 4 == 2 && self.supervised(node, job).is_some_and(|it| it.is_forgotten);
         let fault = match job.operation {
+            // Operators forget only a daemon that has ended.
+            Stop if is_forgotten() => return Some(Outcome::Done),
+            Start if has(Defect::NeedsRepair) => return None,
             operation if has(Defect::Hangs(operation)) => return None,
             operation if has(Defect::Fails(operation)) => Fault::Exit(1),
             _ if has(Defect::Broken) => Fault::Exit(127),
-            Probe if held.is_some() => return Some(Outcome::Found),
+            _ if is_required(job.resource) && has(Defect::NotMounted) => Fault::NotMounted,
+            _ if is_required(job.resource) => return Some(Outcome::Done),
+            Probe if held.is_some() || has(Defect::SaysRunning) => {
+                return Some(if is_mount(job.resource) { Outcome::FoundExclusive } else { Outcome::Found });
+            }
+            Check if has(Defect::CheckSays(Fault::Upgrading)) => Fault::Upgrading,
+            Check if has(Defect::CheckSays(Fault::Upgraded)) => Fault::Upgraded,
             Probe | Start | Check if endpoint && has(Defect::NoLink) => Fault::NoLink,
             Stop if is_dead && dead_stop == DeadStop::Reports => return Some(Outcome::DoneAfterIoError),
             Stop if is_dead && dead_stop == DeadStop::Succeeds => return Some(Outcome::Done),

@@ -1,12 +1,12 @@
 //! Faults of resources, shutdowns, and the requests of operators. They come on top of the faults of `nemesis`.
 
 use quorate::base::directives::{ServiceRequest, Verb};
-use quorate::base::service::Operation;
+use quorate::base::service::{Fault, Operation};
 use quorate::base::{NodeId, NodeSet, ServiceId};
 
 use super::Resource;
 use super::host::Held;
-use super::specs::resources_of;
+use super::specs::{is_mount, is_required, resources_of};
 use crate::queue::{MS, Micros, S};
 use crate::rng::Rng;
 use crate::world::arbitration::Outage;
@@ -29,6 +29,16 @@ pub enum Defect {
     Broken,
     /// The network of an address has no carrier.
     NoLink,
+    /// A required mount is missing.
+    NotMounted,
+    /// A probe finds it although it is not active, as when a local user has a process of the daemon's name.
+    SaysRunning,
+    /// The system starts it at boot.
+    Enabled,
+    /// Its start makes progress, and does not end.
+    NeedsRepair,
+    /// Its check has this result.
+    CheckSays(Fault),
 }
 
 #[derive(Debug, Clone)]
@@ -36,6 +46,7 @@ pub(super) struct ActiveDefect {
     defect: Defect,
     nodes: NodeSet,
     resource: Resource,
+    since: Micros,
     until: Micros,
 }
 
@@ -51,21 +62,26 @@ pub(super) enum Incident {
     /// The path dies and the resource ends, so that it is stopped on the dead path.
     DeathOnDeadPath,
     StartByHand,
+    /// Somebody starts the daemon alone.
+    Stray,
     Shutdown,
     Request(Verb),
 }
 
 /// Each seed has a random subset of the incidents.
 pub(super) fn draw_incidents(rng: &mut Rng) -> Vec<Incident> {
-    use Verb::{Ack, Drain, Freeze, Move, Restart, Start, Stop, Thaw, Undrain};
+    use Verb::{Ack, Drain, Forget, Freeze, Move, Restart, Start, Stop, Thaw, Undrain};
     let mut all = vec![Incident::Wedge, Incident::Shutdown, Incident::DeadPath, Incident::DeathOnDeadPath];
     all.extend([Defect::Slow, Defect::Broken, Defect::NoLink].map(Incident::Defect));
+    all.extend([Defect::NotMounted, Defect::SaysRunning, Defect::Enabled, Defect::NeedsRepair].map(Incident::Defect));
+    all.extend([Fault::Upgrading, Fault::Upgraded].map(Defect::CheckSays).map(Incident::Defect));
+    all.push(Incident::Stray);
     for operation in [Operation::Probe, Operation::Start, Operation::Check, Operation::Stop] {
         all.extend([Defect::Fails(operation), Defect::Hangs(operation)].map(Incident::Defect));
     }
     all.retain(|_| rng.below(3) == 0);
     for verbs in
-        [&[Stop, Start, Start][..], &[Freeze, Thaw, Thaw], &[Drain, Undrain], &[Move, Move], &[Restart], &[Ack]]
+        [&[Stop, Start, Start][..], &[Freeze, Thaw, Thaw], &[Drain, Undrain], &[Move, Move], &[Restart], &[Ack, Forget]]
     {
         if rng.coin() {
             all.extend(verbs.iter().copied().map(Incident::Request));
@@ -93,9 +109,16 @@ impl World {
         let holders = self.holders_of(resource);
         let nodes = self.services.rng.pick(&[holders, holders, NodeSet::of(node), self.settings.nodes]);
         self.log(|| format!("*** {incident:?} ({node}, resource {resource} on {nodes}, {} ms)", length / MS));
+        let daemon = resource & !3 | 2;
         match incident {
             // The address of the same service, if it has one.
             Incident::Defect(Defect::NoLink) => self.add_defect(Defect::NoLink, nodes, resource | 3, length),
+            Incident::Defect(Defect::NotMounted) => self.add_defect(Defect::NotMounted, nodes, resource & !3, length),
+            Incident::Defect(defect @ (Defect::SaysRunning | Defect::Enabled | Defect::CheckSays(_))) => {
+                self.add_defect(defect, nodes, daemon, length);
+            }
+            Incident::Stray => self.start_by_hand(node, daemon),
+            Incident::StartByHand if is_required(resource) => {}
             Incident::Defect(defect) => self.add_defect(defect, nodes, resource, length),
             Incident::Death => self.end_resource(resource),
             Incident::Wedge => {
@@ -158,12 +181,17 @@ impl World {
     /// Gives a resource a defect on these nodes for a while. A reboot does not cure it.
     pub fn add_defect(&mut self, defect: Defect, nodes: NodeSet, resource: Resource, length: Micros) {
         self.services.defects.retain(|active| self.now < active.until);
-        self.services.defects.push(ActiveDefect { defect, nodes, resource, until: self.now + length });
+        self.services.defects.push(ActiveDefect { defect, nodes, resource, since: self.now, until: self.now + length });
     }
 
     pub(super) fn has_defect(&self, node: usize, resource: Resource, defect: Defect) -> bool {
-        let mut here = self.services.defects.iter().filter(|active| active.nodes.contains(node_id(node)));
-        here.any(|active| (active.resource, active.defect) == (resource, defect) && self.now < active.until)
+        self.defects_of(node, defect).any(|(of, _)| of == resource)
+    }
+
+    /// The resources that have this defect on the node, and since when.
+    pub(super) fn defects_of(&self, node: usize, defect: Defect) -> impl Iterator<Item = (Resource, Micros)> {
+        let here = self.services.defects.iter().filter(move |active| active.nodes.contains(node_id(node)));
+        here.filter(move |active| active.defect == defect && self.now < active.until).map(|it| (it.resource, it.since))
     }
 
     /// The resource stops working wherever it is active.
@@ -175,7 +203,7 @@ impl World {
     /// Somebody starts a resource without the agent.
     pub fn start_by_hand(&mut self, node: NodeId, resource: Resource) {
         self.count_service("starts by hand");
-        self.services.meddled = true;
+        self.services.meddled |= is_mount(resource);
         self.machines[node.index()].host.held.entry(resource).or_insert(Held {
             works: true,
             origin: None,

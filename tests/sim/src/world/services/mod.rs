@@ -8,6 +8,8 @@
 //! | `safety` | V1 to V7, judged by the resources that are really active |
 //! | `progress` | MOVE: nothing is stopped without a reason; L2: every service that can run does run |
 
+use std::collections::BTreeSet;
+
 use quorate::base::NodeId;
 use quorate::base::directives::ServiceRequest;
 use quorate::base::service::Operation;
@@ -54,8 +56,10 @@ pub(super) struct Services {
     calls: Vec<Call>,
     /// The accepted requests of all operators.
     typed: Vec<(NodeId, ServiceRequest)>,
-    /// Somebody has started a resource by hand.
+    /// Somebody has mounted a file system by hand.
     meddled: bool,
+    /// The resources that have passed a check.
+    checked: BTreeSet<Resource>,
 }
 
 impl Services {
@@ -69,6 +73,7 @@ impl Services {
             calls: Vec::new(),
             typed: Vec::new(),
             meddled: false,
+            checked: BTreeSet::new(),
         }
     }
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use quorate::base::directives::{Flags, ServiceRequest, Verb};
 use quorate::base::limits::DATA_DISKS_MAX;
-use quorate::base::service::{Fault, Operation};
-use quorate::base::{NodeId, ServiceId, View, ViewId};
+use quorate::base::service::Operation;
+use quorate::base::{DiskSet, NodeId, ServiceId, View, ViewId};
 use quorate::cluster::Node;
 use quorate::cluster::services::spec::ServiceSpec;
 
@@ -31,7 +31,7 @@ pub(super) struct Reasons {
     /// lasts, so only a start under another view ends a reason.
     by_service: BTreeMap<u16, Option<ViewId>>,
     view: Option<ViewId>,
-    link_was_down: bool,
+    was_unfit: bool,
     /// When a data disk has last failed or been silent, or a resource has reported an I/O error.
     pub disk_fault: Option<Micros>,
     /// When each data disk last answered; `None` after an error.
@@ -43,9 +43,9 @@ impl Reasons {
         self.by_service.insert(service.0, self.view);
     }
 
-    /// A start, a check or a stop has failed.
-    pub fn failed(&mut self, service: ServiceId, fault: Fault) {
-        self.link_was_down |= fault == Fault::NoLink;
+    /// A start, a check or a stop has failed. `lasts`: the node lacks something, and may lose the service for that later.
+    pub fn failed(&mut self, service: ServiceId, lasts: bool) {
+        self.was_unfit |= lasts;
         self.note(service);
     }
 }
@@ -62,12 +62,21 @@ impl World {
             let silent = |at_ms: &Option<u64>| at_ms.is_none_or(|at_ms| machine.stepped_ms - at_ms > delay_ms);
             let no_disk = reasons.answered_ms[..self.settings.data_disks.into()].iter().any(silent);
             reasons.disk_fault = if no_disk { Some(self.now) } else { reasons.disk_fault };
-            // Healthy services leave a node before it is evicted for a disk fault under another one.
-            let may_be_evicted = machine.host.specs.len() > 1 && self.may_be_tainted(&reasons);
-            let for_all =
-                no_disk || may_be_evicted || !self.has_lease(node) || view.directives.drained.contains(core.id());
+            // Healthy services leave a node before it is evicted for another one.
+            let may_be_evicted =
+                machine.host.specs.len() > 1 && (self.may_be_tainted(&reasons) || !machine.host.stuck.is_empty());
+            let for_all = may_be_evicted || !self.has_lease(node) || view.directives.drained.contains(core.id());
+            let disks = 0..self.settings.data_disks.into();
+            let lost: DiskSet = disks.filter(|disk| silent(&reasons.answered_ms[*disk])).collect();
             reasons.view = Some(view.id);
-            let unwanted = machine.host.specs.iter().filter(|spec| for_all || self.is_unwanted(core, view, spec));
+            // While no view could record a stop, it holds wherever it was typed.
+            let is_stopped = |spec: &ServiceSpec| view.members.iter().any(|by| self.has_typed_stop(by, spec.id));
+            let unwanted = machine.host.specs.iter().filter(|spec| {
+                for_all
+                    || (no_disk && is_stopped(spec))
+                    || !lost.intersection(spec.disks).is_empty()
+                    || self.is_unwanted(core, view, spec)
+            });
             unwanted.for_each(|spec| reasons.note(spec.id));
         }
         if let Input::PrDone(disk, _, outcome) = input {
@@ -99,12 +108,13 @@ impl World {
     }
 
     /// MOVE. Every move and every restart begins with a stop.
-    pub(super) fn check_reason(&mut self, call: Call, service: ServiceId, view: ViewId) {
-        let excused = self.services.meddled || self.has_typed_stop(call.node, service);
+    pub(super) fn check_reason(&mut self, call: Call, spec: &ServiceSpec, view: ViewId) {
+        let (service, is_stray) = (spec.id, !self.machines[call.node.index()].host.owns(spec));
+        let excused = is_stray || self.services.meddled || self.has_typed_stop(call.node, service);
         let host = &mut self.machines[call.node.index()].host;
         match (call.operation, host.reasons.by_service.get(&service.0)) {
             (Operation::Start, Some(under)) if *under != Some(view) => _ = host.reasons.by_service.remove(&service.0),
-            (Operation::Stop, None) if !(excused || host.shutting_down || host.reasons.link_was_down) => {
+            (Operation::Stop, None) if !(excused || host.shutting_down || host.reasons.was_unfit) => {
                 self.fail_service("MOVE", format!("{} stops {service:?} without a reason", call.node));
             }
             _ => {}
@@ -149,7 +159,10 @@ impl World {
         let allowed =
             |node| !flags.contains(Flags::STOPPED) && is_listed(spec, node) && !view.directives.drained.contains(node);
         let apart = |node| !rivals(&self.settings.services, spec.id).any(|rival| host(node).holds_part_of(rival));
-        let idle = |node| host(node).stuck.is_empty() && host(node).jobs.iter().all(|job| job.operation.only_reads());
+        let idle = |node| {
+            !host(node).stuck.iter().any(|it| host(node).held.contains_key(it))
+                && host(node).jobs.iter().all(|job| job.operation.only_reads())
+        };
         let holders: Vec<NodeId> = view.members.iter().filter(|node| host(*node).holds_part_of(spec)).collect();
         match holders[..] {
             _ if flags.contains(Flags::FROZEN) || !view.members.iter().all(idle) => false,

@@ -6,8 +6,8 @@ use quorate::base::service::Operation;
 use quorate::base::{NodeId, ServiceId, ViewId};
 use quorate::cluster::services::spec::ServiceSpec;
 
-use super::specs::{is_endpoint, resources_of};
-use super::{Call, Resource};
+use super::specs::{is_endpoint, is_required, resources_of};
+use super::{Call, Defect, Resource};
 use crate::fault::Fault;
 use crate::queue::{MS, Micros};
 use crate::world::machine::Machine;
@@ -109,13 +109,25 @@ impl World {
         let local_stop = stops && (host.shutting_down || self.has_typed_stop(node, spec.id));
         let configured = self.checker.history_of(view, spec.id).next().map(|(_, spec)| spec);
         let active = self.checker.views.get(&view).is_some_and(|known| known.active.is_some());
-        let beside_rival = || rivals(&host.specs, spec.id).any(|rival| host.holds_part_of(rival));
+        let beside_rival = || rivals(&self.settings.services, spec.id).any(|rival| host.owns(rival));
+        // The agent has had a chance to notice if the mount went before its last start or stop of this service.
+        let lacks_mount = || {
+            let is_work = |it: &&Call| it.node == node && all.contains(&it.resource) && !it.operation.only_reads();
+            let last = || self.calls().iter().rfind(is_work).map_or(Micros::MAX, |call| call.at);
+            let mut missing = self.defects_of(node.index(), Defect::NotMounted);
+            missing.any(|(it, since)| is_required(it) && (all.start..resource).contains(&it) && since < last())
+        };
         let later_held = || host.held.range(resource + 1..all.end).any(|(_, held)| held.origin.is_some());
         let rules = [
-            ("V1", starts && !(all.start..resource).all(|below| host.held.contains_key(&below)), "out of order"),
+            (
+                "V1",
+                starts && !(all.start..resource).all(|below| is_required(below) || host.held.contains_key(&below)),
+                "out of order",
+            ),
             ("V1", stops && later_held(), "out of order"),
             ("V2", starts && configured.map(resources_of) != Some(all.clone()), "by an outdated configuration"),
             ("V1", starts && !active, "before the activation"),
+            ("S10", starts && lacks_mount(), "without the mount that it requires"),
             ("V5", starts && !self.has_quorum(node), "without quorum"),
             ("V6", starts && wishes.stopped, "although the service was stopped"),
             ("V6", starts && wishes.drained, "although the node was drained"),
@@ -148,7 +160,7 @@ impl World {
         let done = amendments.filter(|done| (done.by, done.request.verb, done.request.service) == key).count();
         match request.verb {
             Verb::Conflict if !self.services.meddled => self.fail_service("V4", format!("false alarm: {request:?}")),
-            Verb::Conflict | Verb::Reset | Verb::ResetAfterFault => {}
+            Verb::Conflict | Verb::Reset | Verb::ResetAfterFault | Verb::Pin => {}
             _ if done > typed => {
                 self.fail_service("V6", format!("{request:?}: typed {typed} times, done {done} times"))
             }
@@ -189,10 +201,20 @@ impl World {
         let spec = host.specs.iter().find(|spec| spec.id == service);
         let wishes = self.checker.wishes(view.id, service, node_id(node));
         let forced = self.services.typed.iter().any(|(_, typed)| typed.service == service && typed.force);
+        let has_run = spec.is_some_and(|spec| resources_of(spec).all(|it| self.services.checked.contains(&it)));
+        let is_well = |other: &ServiceSpec| {
+            other.id != service
+                && host.owns(other)
+                && host.runs(other)
+                && host.stuck.range(resources_of(other)).next().is_none()
+        };
+        let harms = host.specs.iter().any(is_well) && !self.may_be_tainted(&host.reasons);
         let rules = [
             (spec.is_none_or(|spec| host.stuck.range(resources_of(spec)).next().is_none()), "no stop has failed"),
             (wishes.frozen, "it is frozen"),
             (!forced && (wishes.stopped || wishes.drained), "an operator has caused the stop"),
+            (!forced && !has_run, "it has never run"),
+            (!forced && harms, "another service runs well there"),
             (!forced && wishes.resets > 1, "another node was reset for it before"),
         ];
         if let Some((_, text)) = rules.into_iter().find(|(broken, _)| *broken) {

@@ -3,16 +3,16 @@
 use std::ops::Range;
 
 use quorate::base::limits::SERVICES_MAX;
-use quorate::base::{ServiceId, ServiceSet};
+use quorate::base::{DiskSet, ServiceId, ServiceSet};
 use quorate::cluster::Settings;
-use quorate::cluster::services::spec::{ResourceSpec, ServiceSpec};
+use quorate::cluster::services::spec::{ResourceSpec, Role, ServiceSpec};
 
 use crate::options::Options;
 use crate::rng::Rng;
 use crate::world::{World, node_id};
 
 /// Identifies a resource under every name and in every configuration. The kinds repeat in the order volume group,
-/// mount, daemon, address.
+/// mount, daemon, address; but a required mount takes the place of every second volume group.
 pub type Resource = u32;
 
 /// The resources of a service are consecutive and within one block. No two services of a configuration share a block.
@@ -20,6 +20,10 @@ const BLOCK: u32 = 8;
 
 pub(super) fn is_endpoint(resource: Resource) -> bool {
     resource % 4 == 3
+}
+
+pub(super) fn is_required(resource: Resource) -> bool {
+    resource % BLOCK == 4
 }
 
 pub(super) fn is_mount(resource: Resource) -> bool {
@@ -34,7 +38,12 @@ pub(super) fn resources_of(spec: &ServiceSpec) -> Range<Resource> {
 /// A service with these resources that may run anywhere, and is restarted once.
 pub fn service_spec(id: ServiceId, resources: Range<Resource>) -> ServiceSpec {
     let resource = |resource| ResourceSpec {
-        endpoint: is_endpoint(resource),
+        role: match resource {
+            _ if is_required(resource) => Role::Requirement,
+            _ if is_endpoint(resource) => Role::Endpoint,
+            _ => Role::Writer,
+        },
+        digest: resource,
         start_ms: 10_000,
         stop_ms: 8_000,
         check_ms: 2_000,
@@ -47,6 +56,8 @@ pub fn service_spec(id: ServiceId, resources: Range<Resource>) -> ServiceSpec {
         nodes: Default::default(),
         failback: false,
         apart_from: ServiceSet::EMPTY,
+        prefer_apart_from: ServiceSet::EMPTY,
+        disks: DiskSet::ALL,
         outside: false,
         restarts: 1,
         restart_window_ms: 60_000,
@@ -54,11 +65,11 @@ pub fn service_spec(id: ServiceId, resources: Range<Resource>) -> ServiceSpec {
     }
 }
 
-fn draw_spec(rng: &mut Rng, id: ServiceId, block: u32, nodes: u8) -> ServiceSpec {
-    let (first, end) = rng.pick(&[(0, 4), (0, 4), (0, BLOCK), (1, 3), (2, 4), (3, 4), (3, 6)]);
+fn draw_spec(rng: &mut Rng, id: ServiceId, block: u32, options: &Options) -> ServiceSpec {
+    let (first, end) = rng.pick(&[(0, 4), (0, 4), (0, BLOCK), (1, 3), (2, 4), (3, 4), (3, 6), (4, BLOCK)]);
     let mut spec = service_spec(id, block * BLOCK + first..block * BLOCK + end);
     for _ in 0..rng.pick(&[0, 0, 2, 5]) {
-        let node = node_id(rng.below(nodes.into()) as usize);
+        let node = node_id(rng.below(options.nodes.into()) as usize);
         if !spec.nodes.contains(&node) {
             spec.nodes.push(node).expect("five fit");
         }
@@ -66,16 +77,18 @@ fn draw_spec(rng: &mut Rng, id: ServiceId, block: u32, nodes: u8) -> ServiceSpec
     (spec.failback, spec.outside) = (rng.coin(), rng.below(4) == 0);
     (spec.restarts, spec.restart_window_ms) = (rng.pick(&[0, 1, 3]), rng.pick(&[5_000, 60_000]));
     if rng.below(4) == 0 {
-        let times = ResourceSpec {
-            endpoint: false,
-            start_ms: 6_000,
-            stop_ms: 12_000,
-            check_ms: 5_000,
-            check_timeout_ms: 5_000,
-        };
-        spec.resources
-            .iter_mut()
-            .for_each(|resource| *resource = ResourceSpec { endpoint: resource.endpoint, ..times });
+        for resource in &mut spec.resources {
+            *resource = ResourceSpec {
+                start_ms: 6_000,
+                stop_ms: 12_000,
+                check_ms: 5_000,
+                check_timeout_ms: 5_000,
+                ..*resource
+            };
+        }
+    }
+    if rng.coin() {
+        spec.disks = DiskSet::of(block as usize % usize::from(options.data_disks.max(1)));
     }
     spec
 }
@@ -85,13 +98,14 @@ fn draw_rivals(rng: &mut Rng, specs: &mut [ServiceSpec]) {
     for (index, spec) in specs.iter_mut().enumerate() {
         let rival = rng.below(2 * count as u64) as usize;
         spec.apart_from = if rival < count && rival != index { ServiceSet::of(rival) } else { ServiceSet::EMPTY };
+        spec.prefer_apart_from = rival.checked_sub(count).filter(|other| *other != index).into_iter().collect();
     }
 }
 
 /// The services of the first configuration.
 pub fn draw_specs(options: &Options) -> Vec<ServiceSpec> {
     let mut rng = Rng::new(options.seed ^ 0x5157_4f52_4d00_005e);
-    let draw = |index: u8| draw_spec(&mut rng, ServiceId(u16::from(index) + 1), index.into(), options.nodes);
+    let draw = |index: u8| draw_spec(&mut rng, ServiceId(u16::from(index) + 1), index.into(), options);
     let mut specs: Vec<ServiceSpec> = (0..options.services).map(draw).collect();
     draw_rivals(&mut rng, &mut specs);
     specs
@@ -108,19 +122,19 @@ impl World {
         if !self.has_services() {
             return;
         }
-        let (rng, specs, nodes) = (&mut self.services.rng, &mut settings.services, self.options.nodes);
+        let (rng, specs, options) = (&mut self.services.rng, &mut settings.services, &self.options);
         let block_of = |spec: &ServiceSpec| spec.resources_digest / BLOCK;
         let free_id = (1..u16::MAX).map(ServiceId).find(|id| specs.iter().all(|spec| spec.id != *id));
         let free_block = (0..u32::MAX).find(|block| specs.iter().all(|spec| block_of(spec) != *block));
         let (free_id, free_block) = free_id.zip(free_block).expect("few are in use");
         let [one, other] = [(); 2].map(|()| rng.below(specs.len() as u64) as usize);
         match if specs.is_empty() { 0 } else { rng.below(8) } {
-            0 if specs.len() < SERVICES_MAX => specs.extend([draw_spec(rng, free_id, free_block, nodes)]),
+            0 if specs.len() < SERVICES_MAX => specs.extend([draw_spec(rng, free_id, free_block, options)]),
             1 => _ = specs.remove(one),
             2 => specs[one].id = free_id,
             3 => specs.swap(one, other),
             4 => (specs[one].id, specs[other].id) = (specs[other].id, specs[one].id),
-            5 | 6 => specs[one] = draw_spec(rng, specs[one].id, block_of(&specs[one]), nodes),
+            5 | 6 => specs[one] = draw_spec(rng, specs[one].id, block_of(&specs[one]), options),
             _ => return,
         }
         draw_rivals(rng, specs);

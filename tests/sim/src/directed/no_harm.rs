@@ -1,0 +1,338 @@
+//! Services that do no harm: the rules S2 to S10.
+
+use quorate::base::directives::{Flags, ServiceRequest, Verb};
+use quorate::base::service::Fault;
+use quorate::base::service::Operation::{Check, Start, Stop};
+use quorate::base::{DiskSet, ServiceId, ServiceSet};
+use quorate::cluster::BLIND_TIE_MS;
+use quorate::cluster::event::Grade;
+use quorate::cluster::services::spec::ServiceSpec;
+use quorate::config::TIMING;
+
+use super::*;
+use crate::world::{Defect, Resource, service_spec};
+
+const DB_DAEMON: Resource = DB_ADDRESS - 1;
+const DB_MOUNT: Resource = DB_ADDRESS - 2;
+/// A required mount, and the last of the three resources behind it.
+const REQUIRED: Resource = 4;
+const BEHIND: Resource = 7;
+
+fn flags(world: &World) -> Flags {
+    led_by(world, node(1)).unwrap().directives.of(WEB).flags
+}
+
+/// The resources that this node has begun to stop.
+fn stops_on(world: &World, id: u8) -> Vec<Resource> {
+    let stops = world.calls().iter().filter(|call| (call.node, call.operation) == (node(id), Stop));
+    stops.map(|call| call.resource).collect()
+}
+
+/// S2: only the stray is stopped, and only once. It does not keep the owner from a restart, nor the service from a move.
+pub(super) fn s2_stray_is_stopped_once_and_the_owner_never() {
+    let mut world = running(&[web(&[2, 3])]);
+    world.add_defect(Defect::SaysRunning, set(&[3]), DAEMON, FOREVER);
+    wait(&mut world, 150 * S);
+    assert_eq!((stops_on(&world, 2), stops_on(&world, 3)), (vec![], vec![DAEMON]));
+    world.end_resource(DAEMON);
+    wait(&mut world, 5 * S);
+    assert_eq!((times(&world, Start, DAEMON).len(), world.answering(ADDRESS)), (2, set(&[2])));
+    let mut other = world.clone();
+    command(&mut world, Verb::Move, 0);
+    arrives(&mut world, 3);
+    other.add_defect(Defect::NoLink, set(&[2]), ADDRESS, FOREVER);
+    arrives(&mut other, 3);
+}
+
+/// S2: what one probe has seen stops nothing.
+pub(super) fn s2_passing_finding_stops_nothing() {
+    for resource in [MOUNT, DAEMON] {
+        let mut world = running(&[web(&[2, 3])]);
+        command(&mut world, Verb::Start, 0);
+        world.add_defect(Defect::SaysRunning, set(&[3]), resource, 500 * MS);
+        stays(&mut world, 40 * S);
+    }
+}
+
+/// S2: a round of probes goes on behind a stray.
+pub(super) fn s2_mount_behind_a_stray_is_a_conflict() {
+    let mut world = running(&[web(&[2, 3])]);
+    world.add_defect(Defect::SaysRunning, set(&[3]), GROUP, FOREVER);
+    world.start_by_hand(node(3), MOUNT);
+    wait(&mut world, 35 * S);
+    assert!(world.holders_of(MOUNT).is_empty() && flags(&world).contains(Flags::CONFLICT));
+}
+
+/// S2: a daemon that began before its mount is not adopted when the owner dies, nor does a drained node keep one.
+pub(super) fn s2_strays_are_stopped_before_a_failover() {
+    for id in [1, 3] {
+        let mut world = running(&[web(&[2, 3])]);
+        world.add_defect(Defect::SaysRunning, set(&[id]), DAEMON, FOREVER);
+        wait(&mut world, 70 * S);
+        world.power_off(node(2));
+        arrives(&mut world, 3);
+        assert_eq!(stops_on(&world, id), [DAEMON; 2]);
+    }
+}
+
+/// S2: a stray that cannot be stopped resets nobody, and no move begins that could not end.
+pub(super) fn s2_stuck_stray_costs_the_owner_nothing() {
+    let mut world = running(&[web(&[2, 3, 1])]);
+    world.add_defect(Defect::SaysRunning, set(&[3]), DAEMON, FOREVER);
+    world.add_defect(Defect::Fails(Stop), set(&[3]), DAEMON, FOREVER);
+    expect_resets(&mut world, 0);
+    assert_eq!(stops_on(&world, 3), [DAEMON]);
+    command(&mut world, Verb::Move, 1);
+    wait(&mut world, 10 * S);
+    world.add_defect(Defect::NoLink, set(&[2]), ADDRESS, 20 * S);
+    expect_resets(&mut world, 0);
+    assert!(stops_on(&world, 2).is_empty());
+}
+
+/// S3: a fail-back whose stop fails at any resource is called off for good, also under the next coordinator.
+pub(super) fn s3_failed_failback_pins_the_service() {
+    for resource in GROUP..=ADDRESS {
+        let mut world = running(&[ServiceSpec { failback: true, ..web(&[2, 3]) }]);
+        world.power_off(node(2));
+        arrives(&mut world, 3);
+        world.add_defect(Defect::Hangs(Stop), set(&[3]), resource, FOREVER);
+        world.power_on(node(2), 0);
+        expect_resets(&mut world, 0);
+        assert!(flags(&world).contains(Flags::PINNED) && world.answering(ADDRESS) == set(&[3]));
+        world.restart_agent(node(1));
+        stays(&mut world, 40 * S);
+        world.repair_resources();
+        command(&mut world, Verb::Move, 2);
+        arrives(&mut world, 2);
+    }
+}
+
+/// S3: if the service does not start again either, a fail-back becomes a failure, and a move waits for the operator.
+pub(super) fn s3_failed_restart_resets_only_for_a_failback() {
+    for is_move in [false, true] {
+        let mut world = running(&[web(&[2, 3])]);
+        for operation in [Start, Stop] {
+            world.add_defect(Defect::Fails(operation), set(&[2]), MOUNT, FOREVER);
+        }
+        match is_move {
+            true => command(&mut world, Verb::Move, 3),
+            false => reconfigure(&mut world, |it| it.services[0] = ServiceSpec { failback: true, ..web(&[3, 2]) }),
+        }
+        expect_resets(&mut world, (!is_move).into());
+    }
+}
+
+/// S3: a service that has never passed its checks resets no node.
+pub(super) fn s3_untried_service_resets_no_node() {
+    for operation in [Start, Check] {
+        let mut world = booting(Options::calm(3, true), &[web(&[2, 3])]);
+        world.add_defect(Defect::Fails(operation), set(&[2, 3]), DAEMON, FOREVER);
+        world.add_defect(Defect::Hangs(Stop), set(&[2, 3]), DAEMON, FOREVER);
+        expect_resets(&mut world, 0);
+    }
+}
+
+/// S3: that it has run outlives the node on which it did.
+pub(super) fn s3_record_outlives_the_owner() {
+    let mut world = running(&[web(&[2, 3, 1])]);
+    for operation in [Start, Stop] {
+        world.add_defect(Defect::Fails(operation), set(&[3]), MOUNT, FOREVER);
+    }
+    world.power_off(node(2));
+    arrives(&mut world, 1);
+}
+
+/// S3: healthy services leave before a reset. One that could run nowhere else prevents it.
+pub(super) fn s3_healthy_services_come_before_a_reset() {
+    for (nodes, resets) in [(&[2, 3][..], 1), (&[2], 0)] {
+        let mut world = running(&[web(&[2, 3]), db(nodes)]);
+        wedge(&mut world);
+        expect_resets(&mut world, resets);
+        assert_eq!((times(&world, Stop, DB_MOUNT).len() as u64, world.answering(DB_ADDRESS).count()), (resets, 1));
+    }
+}
+
+/// S4: a check that has timed out during a pause of all machines is repeated.
+pub(super) fn s4_pause_in_a_check_restarts_nothing() {
+    let mut world = running(&[web(&[2, 3])]);
+    world.add_defect(Defect::Slow, set(&[2]), DAEMON, 3 * S);
+    reach(&mut world, "a check has begun", |world| times(world, Check, DAEMON).len() > 1);
+    (1..=3).for_each(|id| world.pause(node(id), true));
+    wait(&mut world, 30 * S);
+    (1..=3).for_each(|id| world.resume(node(id)));
+    stays(&mut world, 30 * S);
+}
+
+/// S4: a long repair runs once, although the preferred node returns meanwhile. `stop` ends it.
+pub(super) fn s4_long_repair_runs_once() {
+    let mut world = running(&[ServiceSpec { failback: true, ..web(&[2, 3]) }]);
+    world.add_defect(Defect::NeedsRepair, set(&[2, 3]), MOUNT, FOREVER);
+    world.power_off(node(2));
+    wait(&mut world, 15 * S);
+    world.power_on(node(2), 0);
+    stays(&mut world, 60 * S);
+    command(&mut world, Verb::Stop, 0);
+    reach(&mut world, "it is stopped", |world| world.holders_of(GROUP).is_empty());
+}
+
+/// S6: the second disk is dead on all nodes. No view could be activated, so none is proposed.
+pub(super) fn s6_dead_disk_suspends_only_its_services() {
+    let specs = [ServiceSpec { disks: DiskSet::of(0), ..web(&[2, 3]) }, db(&[2, 3])];
+    let mut world = running_in(Options { data_disks: 2, ..Options::calm(3, true) }, &specs);
+    (1..=3).for_each(|id| world.unplug_disk(node(id), 1, true));
+    wait(&mut world, 10 * S);
+    assert!(!world.request_service(node(1), request(Verb::Move, 3)));
+    reconfigure(&mut world, |settings| settings.services[0].restarts = 2);
+    wait(&mut world, 3 * S);
+    [DAEMON, DB_DAEMON].into_iter().for_each(|daemon| world.end_resource(daemon));
+    expect_resets(&mut world, 0);
+    assert_eq!([DAEMON, DB_DAEMON].map(|daemon| times(&world, Start, daemon).len()), [2, 1]);
+    let view = led_by(&world, node(1)).unwrap().id;
+    assert!(world.request_service(node(1), request(Verb::Stop, 0)));
+    wait(&mut world, 5 * S);
+    assert_eq!((world.holders_of(GROUP), led_by(&world, node(1)).unwrap().id), (set(&[]), view));
+    (1..=3).for_each(|id| world.unplug_disk(node(id), 1, false));
+    reach(&mut world, "the stop is recorded", |world| flags(world).contains(Flags::STOPPED));
+}
+
+/// Two nodes with the shipped timing, of which this one runs the service. Node 1 is the coordinator.
+fn pair(witness: &str, owner: u8) -> World {
+    let (heuristics, router) = (witness == "ping", witness != "none");
+    let options = Options { timing: TIMING, heuristics, router, ..Options::calm(2, true) };
+    let mut world = booting(options, &[web(&[owner, 3 - owner])]);
+    arrives(&mut world, owner);
+    wait(&mut world, 20 * S);
+    world
+}
+
+/// S7. `down`: a cable has no carrier; `silent`: it has one, and carries nothing.
+pub(super) fn s7_tie_goes_to_the_side_of_the_clients() {
+    let table = "
+        # witness        owner's  standby's  after s  serves   resets
+          ping,arp,none  works    down       8        owner    1
+          ping,arp,none  down     works      8        standby  1
+          ping,arp,none  down     down       90       owner    0
+          ping,arp       works    silent     8        owner    1
+          ping,arp       silent   works      8        standby  1
+          ping,arp,none  silent   silent     90       owner    0
+          ping,arp       works    works      8        owner    1
+          none           works    silent     290      owner    0
+          none           works    silent     310      owner    1";
+    for line in table.lines().skip(2) {
+        let columns: Vec<&str> = line.split_whitespace().collect();
+        let [witnesses, owners, standbys, after_s, serves, resets] = columns[..] else { panic!("{line}") };
+        for (witness, owner) in witnesses.split(',').flat_map(|witness| [(witness, 1), (witness, 2)]) {
+            let mut world = pair(witness, owner);
+            world.cut_network(0, true);
+            for (id, cable) in [(owner, owners), (3 - owner, standbys)].into_iter().filter(|it| it.1 != "works") {
+                world.set_cable(node(id), if cable == "down" { Grade::Down } else { Grade::Silent });
+            }
+            wait(&mut world, after_s.parse::<u64>().unwrap() * S);
+            let serves = set(&[if serves == "owner" { owner } else { 3 - owner }]);
+            let seen = (world.answering(ADDRESS), world.counters.self_fences.values().sum::<u64>());
+            assert_eq!(seen, (serves, resets.parse().unwrap()), "{line}: {witness}, owner {owner}");
+        }
+    }
+}
+
+/// S7: a switch enables the standby's port ten seconds before the owner's.
+pub(super) fn s7_first_port_waits_for_the_second() {
+    for (witness, owner) in [("arp", 1), ("arp", 2), ("none", 1), ("none", 2)] {
+        let mut world = pair(witness, owner);
+        world.cut_network(0, true);
+        (1..=2).for_each(|id| world.set_cable(node(id), Grade::Down));
+        wait(&mut world, 40 * S);
+        world.set_cable(node(3 - owner), Grade::Good);
+        wait(&mut world, 10 * S);
+        world.set_cable(node(owner), Grade::Good);
+        world.cut_network(0, false);
+        expect_resets(&mut world, 0);
+    }
+}
+
+/// S7: neither the owner's death nor an operator's `fence` waits for the end of a tie.
+pub(super) fn s7_tie_delays_neither_a_death_nor_an_operator() {
+    for owner in [1, 2] {
+        let mut world = pair("none", owner);
+        world.cut_network(0, true);
+        wait(&mut world, BLIND_TIE_MS / 10 * MS);
+        let mut other = world.clone();
+        world.power_off(node(owner));
+        arrives(&mut world, 3 - owner);
+        other.request_eviction(node(3 - owner), node(owner));
+        arrives(&mut other, 3 - owner);
+    }
+}
+
+/// S8: a removed service that cannot stop holds up no new address of another, but a new disk, until it is forgotten.
+pub(super) fn s8_stuck_definition_blocks_only_what_it_may_hold() {
+    let with = |resources| ServiceSpec { nodes: web(&[2]).nodes, ..service_spec(WEB, resources) };
+    let mut world = booting(Options::calm(3, true), &[with(MOUNT..ADDRESS), db(&[3])]);
+    reach(&mut world, "both run", |world| !world.answering(DB_ADDRESS).is_empty());
+    world.add_defect(Defect::Fails(Stop), set(&[3]), DB_DAEMON, FOREVER);
+    reconfigure(&mut world, |settings| settings.services.truncate(1));
+    wait(&mut world, 5 * S);
+    reconfigure(&mut world, |settings| settings.services[0] = with(MOUNT..ADDRESS + 1));
+    arrives(&mut world, 2);
+    reconfigure(&mut world, |settings| settings.services[0] = with(GROUP..ADDRESS + 1));
+    expect_resets(&mut world, 0);
+    assert_eq!(world.holders_of(GROUP), set(&[]));
+    assert!(world.request_service(node(1), ServiceRequest { service: DB, ..request(Verb::Forget, 0) }));
+    arrives(&mut world, 2);
+}
+
+/// S8: an address of a stuck definition waits, through any number of configurations.
+pub(super) fn s8_address_of_a_stuck_definition_waits() {
+    let mut world = running(&[web(&[2])]);
+    world.add_defect(Defect::Fails(Stop), set(&[2]), ADDRESS, FOREVER);
+    for end in [ADDRESS + 1, ADDRESS + 2] {
+        let spec = ServiceSpec { nodes: web(&[3]).nodes, ..service_spec(ServiceId(9), ADDRESS..end) };
+        reconfigure(&mut world, |settings| settings.services[0] = spec);
+        wait(&mut world, 10 * S);
+    }
+    world.repair_resources();
+    arrives(&mut world, 3);
+}
+
+/// S10: a required mount comes late, and goes. Neither is a failure of the service.
+pub(super) fn s10_service_runs_only_with_its_required_mount() {
+    let spec = ServiceSpec { nodes: web(&[2]).nodes, ..service_spec(WEB, REQUIRED..BEHIND + 1) };
+    let mut world = booting(Options::calm(3, true), &[spec]);
+    for daemon_dies in [false, false, true] {
+        if daemon_dies {
+            let checks = times(&world, Check, BEHIND - 1).len();
+            world.add_defect(Defect::Slow, set(&[2]), BEHIND - 1, 3 * S);
+            reach(&mut world, "a check has begun", |world| times(world, Check, BEHIND - 1).len() > checks);
+            world.end_resource(BEHIND - 1);
+        }
+        world.add_defect(Defect::NotMounted, set(&[2]), REQUIRED, 30 * S);
+        wait(&mut world, 12 * S);
+        assert_eq!(world.holders_of(REQUIRED + 1), set(&[]));
+        wait(&mut world, 22 * S);
+        assert_eq!(world.answering(BEHIND), set(&[2]));
+    }
+    world.add_defect(Defect::Hangs(Check), set(&[2]), BEHIND - 1, 60 * S);
+    cut_all(&mut world, true);
+    stays(&mut world, 70 * S);
+}
+
+/// S10: services that prefer to be apart share the last node.
+pub(super) fn s10_preference_to_be_apart_keeps_nothing_down() {
+    let second = ServiceSpec { prefer_apart_from: ServiceSet::of(0), ..db(&[2, 3]) };
+    let mut world = running(&[web(&[2, 3])]);
+    reconfigure(&mut world, |settings| settings.services.extend([second]));
+    wait(&mut world, 10 * S);
+    assert_eq!(world.answering(DB_ADDRESS), set(&[3]));
+    world.power_off(node(2));
+    arrives(&mut world, 3);
+}
+
+/// A daemon is left down while its package is installed, and its restart is then not counted.
+pub(super) fn place_upgrade_is_no_failure() {
+    let mut world = running(&[ServiceSpec { restarts: 0, ..web(&[2, 3]) }]);
+    world.add_defect(Defect::CheckSays(Fault::Upgrading), set(&[2]), DAEMON, 20 * S);
+    stays(&mut world, 20 * S);
+    world.add_defect(Defect::CheckSays(Fault::Upgraded), set(&[2]), DAEMON, 2500 * MS);
+    wait(&mut world, 10 * S);
+    assert!(times(&world, Start, DAEMON).len() > 1 && times(&world, Stop, MOUNT).is_empty());
+}
