@@ -4,6 +4,7 @@
 //! its default or a stand-in, so that one run finds the other mistakes too.
 
 mod addresses;
+mod advice;
 mod entries;
 mod findings;
 mod names;
@@ -29,14 +30,15 @@ use super::refusal::{CheckError, Report, refuse};
 use super::{Address, Cluster, Demand, Login, Watchdog, Workload, check, program, show};
 use crate::base::limits::{COMMAND_BYTES_MAX, NODES_MAX};
 use crate::base::{ClusterId, NodeId, mac};
+use advice::Advisor;
 use entries::Entries;
 use findings::Findings;
 use names::Value;
 
 /// Builds a configuration from the entries, fills in the defaults, and cross-checks the keys. Its nodes are in file
 /// order. The result is valid only if there are no findings.
-fn cluster(entries: &Entries, findings: &RefCell<Findings>) -> Result<Cluster, CheckError> {
-    let at = At { entries, findings, key: &show::ROOT, path: "cluster".into() };
+fn cluster(entries: &Entries, findings: &RefCell<Findings>, advisor: Advisor) -> Result<Cluster, CheckError> {
+    let at = At { entries, findings, advisor, key: &show::ROOT, path: "cluster".into() };
     let Some(mut cluster) = Cluster::read(&at)? else {
         return refuse!(
             "cluster";
@@ -65,6 +67,7 @@ fn cluster(entries: &Entries, findings: &RefCell<Findings>) -> Result<Cluster, C
 pub struct At<'a> {
     entries: &'a Entries,
     findings: &'a RefCell<Findings>,
+    advisor: Advisor,
     key: &'static Key,
     path: String,
 }

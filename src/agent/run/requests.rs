@@ -34,7 +34,8 @@ impl Agent {
 
     fn begin_leaving(&mut self, now_ms: u64, asks: bool) {
         // The time limit of the workload begins after that of the services.
-        self.leaving.begin(now_ms + self.resources.stop_ms(), asks);
+        let stop_ms = self.node.supervised().map(|service| service.spec.longest_stop_ms()).max();
+        self.leaving.begin(now_ms + stop_ms.unwrap_or(0), asks);
         self.close_workload(now_ms);
     }
 

@@ -184,15 +184,6 @@ impl Resources {
         runner.begin(job, task);
     }
 
-    /// The longest time that stopping all services may take, including a start that has to end first.
-    pub fn stop_ms(&self) -> u64 {
-        let times_ms = self.services.iter().map(|(service, _)| {
-            let start_ms = service.resources.iter().map(|resource| resource.start_ms).max().unwrap_or(0);
-            service.resources.iter().fold(u64::from(start_ms), |sum_ms, resource| sum_ms + u64::from(resource.stop_ms))
-        });
-        times_ms.max().unwrap_or(0)
-    }
-
     /// True if there are no services.
     pub fn is_empty(&self) -> bool {
         self.runners.is_empty()

@@ -6,7 +6,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use super::warnings;
+use super::{meta_data, warnings};
 use crate::api::Exit;
 use crate::api::Failure;
 use crate::base::limits::BLOB_BYTES_MAX;
@@ -97,7 +97,7 @@ fn review(bytes: &[u8], needs_secret: bool) -> Result<Review, FileError> {
         Err(_) if bytes.starts_with(b"<") => "<",
         Err(_) => return Err(FileError::Neither),
     };
-    Ok(text::review(text, &|cluster, findings| {
+    Ok(text::review(text, meta_data::advice, &|cluster, findings| {
         findings.note(key(cluster));
         warnings::all(cluster, &mut |outcome| findings.warn(outcome));
     }))

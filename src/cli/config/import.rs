@@ -2,7 +2,6 @@
 
 mod reasons;
 mod rm;
-mod xml;
 
 use std::fmt::{Display, Write as _};
 use std::io::BufRead;
@@ -15,8 +14,8 @@ use crate::config::schema::text;
 use crate::config::show::Text;
 use crate::config::{TIMING, defaults};
 
+use super::xml::{Element, elements};
 use reasons::{Fate, fate};
-use xml::{Element, elements};
 
 /// Values from the command line that a cluster.conf does not have.
 #[derive(Debug, Default)]

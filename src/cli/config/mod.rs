@@ -9,11 +9,13 @@ mod edit;
 mod file;
 mod import;
 mod load;
+pub(super) mod meta_data;
 mod password;
 mod preview;
 mod running;
 mod services;
 mod warnings;
+mod xml;
 
 use std::fmt::Display;
 use std::fs::File;

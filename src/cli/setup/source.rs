@@ -3,6 +3,7 @@
 //! Choices that are no business of the agent are kept in comments that begin with `# setup:`, called notes.
 
 use super::survey::{Address, Survey};
+use crate::cli::config::meta_data;
 use crate::cli::config::set_value;
 use crate::config::Cluster;
 use crate::config::schema::text;
@@ -17,7 +18,9 @@ pub struct Source(pub String);
 
 impl Source {
     pub(super) fn cluster(&self) -> Result<Box<Cluster>, String> {
-        text::cluster(&self.0).map(Box::new).map_err(|error| format!("The configuration is not valid: {}.", error.what))
+        text::advised(&self.0, meta_data::advice)
+            .map(Box::new)
+            .map_err(|error| format!("The configuration is not valid: {}.", error.what))
     }
 
     pub(super) fn note(&self, key: &str) -> Option<&str> {

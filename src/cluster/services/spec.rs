@@ -87,6 +87,12 @@ impl ServiceSpec {
         identity(self) == identity(other)
     }
 
+    /// The longest time that its stop may take, including a start that has to end first.
+    pub fn longest_stop_ms(&self) -> u64 {
+        let start_ms = self.resources.iter().map(|resource| resource.start_ms).max().unwrap_or(0);
+        self.resources.iter().fold(start_ms.into(), |sum_ms, resource| sum_ms + u64::from(resource.stop_ms))
+    }
+
     /// The resources that pass the test.
     pub(super) fn those(&self, test: impl Fn(&ResourceSpec) -> bool) -> ResourceSet {
         (0..self.resources.len()).filter(|index| test(&self.resources[*index])).collect()

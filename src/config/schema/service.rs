@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::names::Value;
-use super::{At, Read, bounded, command};
+use super::{At, Read, advice, bounded, command};
 use crate::base::limits::DATA_DISKS_MAX;
 use crate::base::nearest::nearest;
 use crate::base::{DiskSet, NodeId, ServiceSet};
@@ -39,7 +39,12 @@ impl Read for Resources {
     const STAND_IN: Option<Self> = Some(Resources::NONE);
 
     fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
-        packed(at, "the resources of the service", Resource::read).map(Some)
+        let read = |at: &At<'_>| {
+            let Some(mut resource) = Resource::read(at)? else { return Ok(None) };
+            advice::follow(at.advisor, &mut resource, &at.path, at.entries, &mut at.findings.borrow_mut());
+            Ok(Some(resource))
+        };
+        packed(at, "the resources of the service", read).map(Some)
     }
 }
 

@@ -6,6 +6,7 @@ use std::string::String;
 use std::vec::Vec;
 use std::{fmt, format, vec};
 
+pub use super::advice::{Advice, Advisor};
 use super::entries::line_and_column;
 use super::findings::Finding;
 pub use super::findings::{FINDINGS_MAX, Findings};
@@ -48,17 +49,22 @@ pub struct Review {
 
 /// Reads and checks a configuration, and returns the first mistake found.
 pub fn cluster(text: &str) -> Result<Cluster, TextError> {
-    review(text, &|_, _| ()).cluster.map(|cluster| *cluster).map_err(|mut mistakes| mistakes.swap_remove(0))
+    advised(text, |_| None)
+}
+
+/// The same, with the advice of resource agents.
+pub fn advised(text: &str, advisor: Advisor) -> Result<Cluster, TextError> {
+    review(text, advisor, &|_, _| ()).cluster.map(|cluster| *cluster).map_err(|mut mistakes| mistakes.swap_remove(0))
 }
 
 /// Reads and checks a configuration. `more` adds the caller's own checks; it may see stand-ins for refused values.
-pub fn review(text: &str, more: &dyn Fn(&Cluster, &mut Findings)) -> Review {
+pub fn review(text: &str, advisor: Advisor, more: &dyn Fn(&Cluster, &mut Findings)) -> Review {
     if let Some(what) = unreadable(text) {
         return Review { cluster: Err(vec![TextError { at: None, what }]), warnings: Vec::new() };
     }
     let mut findings = RefCell::default();
     let entries = parse::entries(text, findings.get_mut());
-    let read = super::cluster(&entries, &findings).map(Box::new);
+    let read = super::cluster(&entries, &findings, advisor).map(Box::new);
     let mut findings = findings.into_inner();
     match &read {
         Ok(cluster) => more(cluster, &mut findings),

@@ -55,9 +55,12 @@ impl Service {
         self.resources.iter().map(|resource| resource.kind)
     }
 
-    /// CRC-32C of the whole definition.
+    /// CRC-32C of the definition without its time limits. Their defaults depend on the resource agents of the machine
+    /// that compiles it, which must not keep nodes from voting together.
     pub fn digest(&self) -> u32 {
-        digest(self)
+        let unlimited = self.resources.iter().map(|it| Resource { start_ms: 0, stop_ms: 0, check_timeout_ms: 0, ..it });
+        let head = digest(&Service { resources: Resources::NONE, ..self.clone() });
+        unlimited.fold(head, |before, resource| digest(&(before, resource)))
     }
 
     /// CRC-32C of the resources without their timeouts. A service is restarted when this changes.

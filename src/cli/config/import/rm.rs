@@ -3,9 +3,9 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use super::xml::Element;
 use super::{Import, Node, key_path};
 use crate::base::limits::RESOURCES_MAX;
+use crate::cli::config::xml::Element;
 use crate::config::defaults;
 use crate::config::service::{PREFERRED_MAX, in_network};
 use crate::config::show::Text;
