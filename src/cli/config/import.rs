@@ -9,7 +9,7 @@ use std::net::IpAddr;
 
 use crate::api::Exit;
 use crate::api::Failure;
-use crate::base::limits::SERVICES_MAX;
+use crate::base::limits::{NAME_BYTES_MAX, SERVICES_MAX};
 use crate::config::schema::text;
 use crate::config::show::Text;
 use crate::config::{TIMING, defaults};
@@ -74,7 +74,7 @@ fn keep(found: &mut Vec<Element>, mut element: Element) -> usize {
         let siblings = found.iter().filter(|other| other.parent == element.parent && other.name == "service");
         element.surplus = is_in_rm && element.name == "service" && siblings.count() >= SERVICES_MAX;
         // A service keeps its unconverted resources, since it must not start without them.
-        let is_resource = element.name != "action" && ancestors().any(|index| found[index].name == "service");
+        let is_resource = ancestors().any(|index| found[index].name == "service");
         if left_whole(&element).is_some()
             && !is_resource
             && let Some(index) =
@@ -93,7 +93,7 @@ fn left_whole(element: &Element) -> Option<&'static str> {
     match fate(&element.name, "") {
         Some(Fate::Left(reason)) => Some(reason),
         _ if element.surplus => Some("a cluster has at most 32 services; merge some, or split the cluster"),
-        _ if element.name == "fencedevice" && element.get("agent") != Some(SCSI_AGENT) => {
+        _ if element.name == "fencedevice" && !reserves(element) => {
             Some("nodes are fenced only by reservations on the data disks")
         }
         Some(Fate::Carried) => None,
@@ -101,8 +101,16 @@ fn left_whole(element: &Element) -> Option<&'static str> {
     }
 }
 
-/// The fence agent that quorate replaces.
-const SCSI_AGENT: &str = "fence_scsi";
+/// Is this a fence device that works by persistent reservations, as quorate does?
+fn reserves(device: &Element) -> bool {
+    let program = device.get("agent").and_then(|path| path.rsplit('/').next()).unwrap_or_default();
+    ["fence_scsi", "fence_mpath", "fence_nvme"].iter().any(|name| program.starts_with(name))
+}
+
+/// The name of a node, without its domain if that makes it too long.
+fn node_name(name: &str) -> &str {
+    name.split_once('.').filter(|_| name.len() > NAME_BYTES_MAX).map_or(name, |(host, _)| host)
+}
 
 struct Import<'a> {
     elements: &'a [Element],
@@ -149,8 +157,24 @@ impl<'a> Import<'a> {
         self.mounts();
         self.token();
         self.services(&nodes);
+        self.drop_refused_keys();
         self.rest();
         Ok(())
+    }
+
+    /// What the check says about the text so far: the offset of each refused line, and the reason.
+    fn mistakes(&self) -> Vec<(usize, String)> {
+        let offset = |line: usize| self.out.split_inclusive('\n').take(line - 1).map(str::len).sum();
+        let mistakes = text::review(&self.out, |_| None, &|_, _| ()).cluster.err().unwrap_or_default();
+        mistakes.into_iter().filter_map(|mistake| Some((offset(mistake.at?.0), mistake.what))).collect()
+    }
+
+    /// Leaves the values that the check refuses to their defaults, where they have one.
+    fn drop_refused_keys(&mut self) {
+        while let Some((at, why)) = self.mistakes().into_iter().find(|(at, _)| has_default(&self.out[*at..])) {
+            self.out.insert_str(at, "# ");
+            self.notes.push(format!("Written as a comment: {why}."));
+        }
     }
 
     fn named(&self, name: &'static str) -> impl Iterator<Item = &'a Element> + use<'a> {
@@ -290,7 +314,13 @@ impl<'a> Import<'a> {
         for Node { name, id, votes, addresses } in nodes {
             self.line("\n[[node]]");
             self.number_key("id", Some(*id));
-            self.text_key("name", name);
+            self.text_key("name", node_name(name));
+            if node_name(name) != *name {
+                self.notes.push(format!(
+                    "Node {} is named without its domain: a name has at most {NAME_BYTES_MAX} bytes.",
+                    Text(name)
+                ));
+            }
             self.number_key("votes", *votes);
             if addresses.is_empty() {
                 self.line("# addresses = [\"IP/24\"]");
@@ -401,8 +431,7 @@ impl<'a> Import<'a> {
             let devices = element.get("devices").unwrap_or_default();
             devices.split([',', ' ']).filter(|device| !device.is_empty())
         };
-        let agents: Vec<&Element> =
-            self.named("fencedevice").filter(|device| device.get("agent") == Some(SCSI_AGENT)).collect();
+        let agents: Vec<&Element> = self.named("fencedevice").filter(|device| reserves(device)).collect();
         let is_agents = |device: &&Element| agents.iter().any(|agent| agent.get("name") == device.get("name"));
         let of_node = |node| self.inside(node, "device").filter(is_agents).flat_map(disks);
         let mut found: Vec<&str> = agents.iter().copied().flat_map(disks).collect();
@@ -523,6 +552,22 @@ impl<'a> Import<'a> {
             self.notes.push(format!("Not converted: {places}, because {reason}."));
         }
     }
+}
+
+/// Does this text begin with a key whose default is as safe as any value?
+fn has_default(text: &str) -> bool {
+    const KEYS: [&str; 8] = [
+        "version",
+        "port",
+        "min_score",
+        "interval_ms",
+        "tko",
+        "max_pause_ms",
+        "options",
+        "restarts",
+        "restart_window_ms",
+    ];
+    text.split_once(" = ").is_some_and(|(key, _)| KEYS.contains(&key))
 }
 
 /// Formats an element or attribute with its line number.

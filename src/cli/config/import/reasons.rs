@@ -19,6 +19,9 @@ pub enum Fate {
 
 /// Looks up an attribute, or the element itself if `attribute` is empty; `None` if unknown.
 pub fn fate(element: &str, attribute: &str) -> Option<Fate> {
+    if attribute == "__enforce_timeouts" {
+        return Some(Fate::Left("every operation has a time limit, always"));
+    }
     // Every resource of rgmanager could have these: `__independent_subtree`, `__max_restarts` and others.
     if attribute.starts_with("__") {
         return Some(Fate::Left(

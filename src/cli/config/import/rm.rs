@@ -3,12 +3,12 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use super::{Import, Node, key_path};
-use crate::base::limits::RESOURCES_MAX;
+use super::{Import, Node, has_default, key_path, node_name};
+use crate::base::limits::NAME_BYTES_MAX;
 use crate::cli::config::xml::Element;
-use crate::config::defaults;
 use crate::config::service::{PREFERRED_MAX, in_network};
 use crate::config::show::Text;
+use crate::config::{defaults, device};
 use crate::ui::messages::Count;
 
 /// rgmanager started the children of a service in this order, and then all others in the order of the file.
@@ -17,12 +17,16 @@ const SERVICE_ORDER: [&str; 9] = ["lvm", "fs", "clusterfs", "netfs", "nfsexport"
 const FILE_SYSTEM_ORDER: [&str; 3] = ["fs", "clusterfs", "nfsexport"];
 
 /// rgmanager's waits were often a few seconds. Here a stop that takes longer than its limit may reset the node.
-const WAIT_S_MIN: i64 = 60;
-const WAIT_S_MAX: i64 = 3600;
+const LIMITS_MS: (u32, u32) = (60_000, 3_600_000);
+/// rgmanager gave a script as long as it took.
+const SCRIPT_MS: u32 = 600_000;
+/// The interval at which it asked a script for its status.
+const SCRIPT_CHECK_MS: u32 = 30_000;
 
 /// A service that is being converted.
 struct Service<'a> {
     element: &'a Element,
+    name: String,
     /// The keys of each resource, as TOML.
     resources: Vec<String>,
     /// Why it must not start as it is, and the way out. Such a service is written as a comment.
@@ -44,6 +48,21 @@ fn table(kind: &str, keys: &[(&str, Option<&str>)]) -> String {
     lines.fold(format!("kind = \"{kind}\""), |table, line| table + &line)
 }
 
+fn is_kind(keys: &str, kind: &str) -> bool {
+    keys.starts_with(&table(kind, &[]))
+}
+
+/// One script in several services, each bound to its node, was rgmanager's way to run a daemon everywhere.
+fn withhold_shared_scripts(services: &mut [Service<'_>]) {
+    for index in 0..services.len() {
+        let is_shared = |keys: &String| services.iter().filter(|other| other.resources.contains(keys)).count() > 1;
+        if services[index].resources.iter().any(|keys| is_kind(keys, "program") && is_shared(keys)) {
+            let why = "another service has its script too; enable such a daemon on each node, without the cluster";
+            services[index].withheld = Some(why.into());
+        }
+    }
+}
+
 /// The path, relative to the directory unless it is absolute.
 fn below(directory: &str, path: &str) -> String {
     Path::new(directory).join(path).display().to_string()
@@ -54,27 +73,113 @@ impl<'a> Import<'a> {
         let Some(rm) = self.first("rm") else { return };
         let mut services = Vec::new();
         for element in self.children(rm).filter(|element| element.name == "service" && !element.surplus) {
-            let mut service = Service { element, resources: Vec::new(), withheld: None };
-            self.collect(element, None, &mut service);
-            if service.resources.len() > RESOURCES_MAX {
-                service.withheld =
-                    Some(format!("it has more than {RESOURCES_MAX} resources; combine some in a script"));
-            } else if element.get("autostart").is_some() && !is_set(element, "autostart") {
+            // A service may be defined among the resources, and have more of them where it is used.
+            let defined = element.get("ref").and_then(|name| self.definition("service", name));
+            let (parents, element) = (defined.into_iter().chain([element]), defined.unwrap_or(element));
+            let mut service = Service { element, name: self.name(element), resources: Vec::new(), withheld: None };
+            parents.for_each(|parent| self.collect(parent, None, &mut service));
+            if element.get("autostart").is_some() && !is_set(element, "autostart") {
                 let why = "autostart is off, and here a configured service runs until `quorate service stop`";
                 service.withheld.get_or_insert(why.into());
             }
-            if service.resources.is_empty() && service.withheld.is_none() {
+            if service.resources.iter().all(|keys| is_kind(keys, "requires")) && service.withheld.is_none() {
                 self.left(element, "name", "it has nothing that runs on one node only");
             } else {
                 services.push(service);
             }
         }
-        services.iter().for_each(|service| self.service(service, &services, nodes));
+        self.note_other_actions();
+        withhold_shared_scripts(&mut services);
+        while self.write_or_withhold(&mut services, nodes) {}
         let all = self.children(rm).filter(|element| element.name == "service");
         let all: usize = all.map(|element| 1 + element.more).sum();
         if all > 0 {
             let converted = services.iter().filter(|service| service.withheld.is_none()).count();
             self.summary = Some(format!("{converted} of {} converted.", Count(all, "service")));
+        }
+    }
+
+    /// Writes all services, unless the check refuses one. Then it is withheld, and the result is true.
+    fn write_or_withhold(&mut self, services: &mut [Service<'a>], nodes: &[Node<'a>]) -> bool {
+        let (notes, mut starts) = (self.notes.len(), Vec::new());
+        for service in &*services {
+            starts.push(self.out.len());
+            self.service(service, services, nodes);
+        }
+        let service_at = |(at, why)| Some((starts.iter().rposition(|start| *start <= at)?, why));
+        let mut refused =
+            self.mistakes().into_iter().filter(|(at, _)| !has_default(&self.out[*at..])).filter_map(service_at);
+        let Some((index, why)) = refused.find(|(index, _)| services[*index].withheld.is_none()) else { return false };
+        services[index].withheld = Some(format!("the check would refuse it ({why})"));
+        self.out.truncate(starts[0]);
+        self.notes.truncate(notes);
+        true
+    }
+
+    /// The name of a service, with the characters that are allowed here.
+    fn name(&mut self, service: &Element) -> String {
+        let written = service.get("name").or(service.get("ref")).unwrap_or_default();
+        let allowed = |c: char| if c.is_ascii_alphanumeric() || "_.".contains(c) { c } else { '-' };
+        let name: String =
+            written.chars().map(allowed).skip_while(|c| "-.".contains(*c)).take(NAME_BYTES_MAX).collect();
+        if name != written {
+            self.notes.push(format!("Renamed to {name}: {}.", key_path(service, "name")));
+        }
+        name
+    }
+
+    /// The keys for the times of a resource. Actions may stand where it is defined, and where it is used.
+    fn times(&mut self, defined: &'a Element, used: &'a Element) -> String {
+        let all = || self.children(defined).chain(self.children(used)).filter(|child| child.name == "action");
+        let of = |names: &'static [&str], attribute| {
+            let named = all().filter(move |action| action.get("name").is_some_and(|name| names.contains(&name)));
+            named.filter_map(move |action| action.time_ms(attribute)).filter(|ms| *ms > 0)
+        };
+        let of_script = |ms| (defined.name == "script").then_some(ms);
+        let limit = |names, wait| {
+            let written = of(names, "timeout").chain(defined.time_ms(wait).filter(|ms| *ms > 0)).max();
+            written.map(|ms| ms.clamp(LIMITS_MS.0, LIMITS_MS.1)).or(of_script(SCRIPT_MS))
+        };
+        let interval = of(&["status", "monitor"], "interval").min().map(|ms| ms.min(LIMITS_MS.1));
+        let keys = [
+            ("start_ms", limit(&["start"], "startup_wait")),
+            ("stop_ms", limit(&["stop"], "shutdown_wait")),
+            ("check_ms", interval.or(of_script(SCRIPT_CHECK_MS))),
+            ("check_timeout_ms", limit(&["status", "monitor"], "")),
+        ];
+        keys.iter().filter_map(|(key, ms)| Some(format!("\n{key} = {}", (*ms)?))).collect()
+    }
+
+    /// Notes the parts of actions that `times` does not read.
+    fn note_other_actions(&mut self) {
+        for action in self.named("action") {
+            let is_unread = |attribute: &&str| action.get(attribute).is_some() && action.time_ms(attribute) <= Some(0);
+            if action.parent.is_some_and(|parent| self.elements[parent].name == "service") {
+                self.left(action, "name", "only resources have times");
+            } else if !matches!(action.get("name"), Some("start" | "stop" | "status" | "monitor")) {
+                self.left(action, "name", "a resource is only started, checked and stopped");
+            } else if let Some(attribute) = ["timeout", "interval"].into_iter().find(is_unread) {
+                self.left(action, attribute, "every resource is checked, and has time limits; it got the default");
+            }
+        }
+    }
+
+    /// Notes what rgmanager or clvmd did for a file system, and nobody does now.
+    fn note_file_system(&mut self, element: &Element, service: &Service<'a>) {
+        if let Some((group, _)) = element.get("device").and_then(device::volume)
+            && !service.resources.iter().any(|keys| keys.starts_with(&table("lvm", &[("group", Some(&group))])))
+        {
+            self.notes.push(format!(
+                "If {} is a logical volume, nothing activates or guards it now. Put a resource with kind = \"lvm\" and \
+                 group = {} before it, or see docs/guide/volumes.md for a group that is shared.",
+                key_path(element, "device"),
+                Text(&group)
+            ));
+        }
+        if element.get("options").is_some_and(|options| options.contains("quota")) {
+            self.note_once(
+                "rgmanager ran quotaon, and nobody does now. On ext4, `tune2fs -O quota` makes it needless.",
+            );
         }
     }
 
@@ -107,10 +212,13 @@ impl<'a> Import<'a> {
         for turn in 0..=order.len() {
             for child in self.children(parent).filter(|child| rank(child) == turn && child.name != "action") {
                 let defined = child.get("ref").map_or(Some(child), |name| self.definition(&child.name, name));
-                match defined.and_then(|defined| self.resource(defined, mounted)) {
+                defined.filter(|it| it.name == "fs").into_iter().for_each(|it| self.note_file_system(it, service));
+                let is_known = |keys: &str| service.resources.iter().any(|it| it.starts_with(keys));
+                match defined.and_then(|defined| Some((self.resource(defined, mounted)?, self.times(defined, child)))) {
                     // Several volumes of one group become one resource.
-                    Some(keys) if keys.is_empty() || service.resources.contains(&keys) => {}
-                    Some(keys) => service.resources.push(keys),
+                    Some((keys, _)) if keys.is_empty() || is_known(&keys) => {}
+                    Some((keys, times)) if is_kind(&keys, "requires") => service.resources.insert(0, keys + &times),
+                    Some((keys, times)) => service.resources.push(keys + &times),
                     None => {
                         let path = key_path(child, "");
                         service.withheld = Some(format!("its {path} could not be converted; add a resource for it"));
@@ -125,7 +233,10 @@ impl<'a> Import<'a> {
     fn resource(&mut self, element: &Element, mounted: Option<&Element>) -> Option<String> {
         let get = |attribute| element.get(attribute);
         Some(match element.name.as_str() {
-            "clusterfs" if get("fstype").is_none_or(|kind| kind == defaults::FILE_SYSTEM) => String::new(),
+            "clusterfs" if get("fstype").is_none_or(|kind| kind == defaults::FILE_SYSTEM) => table(
+                "requires",
+                &[("directory", Some(get("mountpoint")?.trim_end_matches('/'))), ("type", Some(defaults::FILE_SYSTEM))],
+            ),
             "nfsexport" => {
                 self.note_once(
                     "nfsexport started the NFS server if necessary; enable nfs-server.service on every node.",
@@ -157,9 +268,18 @@ impl<'a> Import<'a> {
                 if let Ok(ip) = address.parse() {
                     address = format!("{address}/{}", self.prefix(ip));
                 }
-                table("address", &[("address", Some(&address)), ("interface", get("prefer_interface"))])
+                let keys = table("address", &[("address", Some(&address)), ("interface", get("prefer_interface"))]);
+                let is_vital = get("monitor_link").is_none() || is_set(element, "monitor_link");
+                keys + if is_vital { "" } else { "\nmonitor_link = false" }
             }
-            "script" => table("program", &[("program", Some(get("file")?))]),
+            "script" => {
+                self.note_once(
+                    "As under rgmanager, a script is asked for its status only on the owner, and its stop is believed; \
+                     remove trust_stop where status exits with 3 after a stop. Without an action it got 10 minutes \
+                     for each operation.",
+                );
+                table("program", &[("program", Some(get("file")?))]) + "\ntrust_stop = true"
+            }
             _ => self.daemon(element).or_else(|| self.nfs(element, mounted))?,
         })
     }
@@ -183,7 +303,7 @@ impl<'a> Import<'a> {
     fn daemon(&mut self, element: &Element) -> Option<String> {
         let get = |attribute| element.get(attribute);
         let file = |default| get("config_file").unwrap_or(default);
-        let mut keys = match element.name.as_str() {
+        let keys = match element.name.as_str() {
             "apache" => {
                 let file = below(get("server_root").unwrap_or("/etc/httpd"), file("conf/httpd.conf"));
                 self.agent(
@@ -196,15 +316,24 @@ impl<'a> Import<'a> {
                     "heartbeat:mysql overrides datadir in my.cnf; add the parameter datadir unless it is \
                     /var/lib/mysql.",
                 );
+                // The agent's default is in a directory that Debian's package no longer has.
+                let log = file("").starts_with("/etc/mysql/").then_some("/var/log/mysqld.log");
                 self.agent(
                     "mysql",
-                    &[("config", Some(file("/etc/my.cnf"))), ("additional_parameters", get("mysqld_options"))],
+                    &[
+                        ("config", Some(file("/etc/my.cnf"))),
+                        ("log", log),
+                        ("additional_parameters", get("mysqld_options")),
+                    ],
                 )
             }
             "postgres-8" => {
                 let (file, options) = (file("/var/lib/pgsql/data/postgresql.conf"), get("postmaster_options"));
                 let named = options.and_then(|options| options.split_once("-D")?.1.split_ascii_whitespace().next());
                 let data = named.or_else(|| Some(file.rsplit_once('/')?.0));
+                // Debian has a directory for each version, and no pg_ctl in the PATH.
+                let version = file.strip_prefix("/etc/postgresql/").and_then(|rest| rest.split('/').next());
+                let pg_ctl = version.map(|version| format!("/usr/lib/postgresql/{version}/bin/pg_ctl"));
                 self.agent(
                     "pgsql",
                     &[
@@ -212,6 +341,8 @@ impl<'a> Import<'a> {
                         ("pgdata", data),
                         ("pgdba", get("postmaster_user")),
                         ("start_opt", options),
+                        ("pgctl", pg_ctl.as_deref()),
+                        ("socketdir", version.and(Some("/run/postgresql"))),
                     ],
                 )
             }
@@ -220,11 +351,6 @@ impl<'a> Import<'a> {
         self.note_once(
             "rgmanager made daemons listen on the service's addresses; now their own configuration must say so.",
         );
-        for (attribute, key) in [("startup_wait", "start_ms"), ("shutdown_wait", "stop_ms")] {
-            if let Some(seconds) = self.number(element, attribute).filter(|seconds| *seconds > 0) {
-                keys += &format!("\n{key} = {}", seconds.clamp(WAIT_S_MIN, WAIT_S_MAX) * 1000);
-            }
-        }
         Some(keys)
     }
 
@@ -284,14 +410,14 @@ impl<'a> Import<'a> {
 
     fn service(&mut self, service: &Service<'a>, all: &[Service<'a>], nodes: &[Node<'a>]) {
         let (element, start) = (service.element, self.out.len());
-        let name = element.get("name").unwrap_or_default();
+        let name = &service.name;
         self.line("\n[[service]]");
         self.text_key("name", name);
         self.domain(element, nodes);
         self.recovery(element);
         if is_set(element, "exclusive") {
             let active = all.iter().filter(|other| other.withheld.is_none());
-            let mut others = active.filter_map(|other| other.element.get("name")).filter(|other| *other != name);
+            let mut others = active.map(|other| other.name.as_str()).filter(|other| *other != name);
             self.key("apart_from", &list(&mut others));
         }
         for keys in &service.resources {
@@ -318,9 +444,14 @@ impl<'a> Import<'a> {
         let ordered = is_set(domain, "ordered");
         let mut ranked: Vec<(i64, &str)> = Vec::new();
         for member in self.children(domain) {
+            let name = member.get("name").unwrap_or_default();
+            if nodes.iter().all(|node| node.name != name) && !is_set(domain, "restricted") {
+                self.left(member, "name", "it is not a clusternode");
+                continue;
+            }
             let priority = if ordered { self.number(member, "priority").unwrap_or(0) } else { 0 };
             let at = ranked.partition_point(|(other, _)| *other <= priority);
-            ranked.insert(at, (priority, member.get("name").unwrap_or_default()));
+            ranked.insert(at, (priority, name));
         }
         let mut names: Vec<&str> = ranked.iter().map(|(_, name)| *name).collect();
         let others: Vec<&str> = nodes.iter().map(|node| node.name).filter(|name| !names.contains(name)).collect();
@@ -334,7 +465,7 @@ impl<'a> Import<'a> {
         if names.len() > PREFERRED_MAX {
             self.left(domain, "name", &format!("a service lists at most {PREFERRED_MAX} nodes; it got the first ones"));
         }
-        self.key("nodes", &list(&mut names.iter().copied().take(PREFERRED_MAX)));
+        self.key("nodes", &list(&mut names.iter().copied().map(node_name).take(PREFERRED_MAX)));
         if ordered && (prefers || names.len() > ranked.len()) && !is_set(domain, "nofailback") {
             self.key("failback", &true);
         }
