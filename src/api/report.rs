@@ -132,6 +132,24 @@ impl View {
 #[derive(Debug, Clone, Default, Deserialize)]
 pub struct Services {
     pub services: Vec<Service>,
+    #[serde(default)]
+    pub drained: Vec<u8>,
+    #[serde(default)]
+    pub outdated: Vec<Outdated>,
+}
+
+/// A service that a member still holds by an earlier configuration.
+#[derive(Debug, Clone, Deserialize)]
+pub struct Outdated {
+    pub name: String,
+    pub node: String,
+}
+
+/// Why some nodes cannot run a service.
+#[derive(Debug, Clone, Deserialize)]
+pub struct Obstacle {
+    pub nodes: Vec<u8>,
+    pub text: String,
 }
 
 impl Report for Services {
@@ -151,6 +169,10 @@ pub struct Service {
     pub enabled: bool,
     pub frozen: bool,
     pub moved_to: Option<String>,
+    #[serde(default)]
+    pub strays: Vec<u8>,
+    #[serde(default)]
+    pub obstacles: Vec<Obstacle>,
 }
 
 #[derive(Debug, Clone, Deserialize)]

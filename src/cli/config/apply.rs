@@ -7,7 +7,7 @@ use argh::{ArgsInfo, FromArgs};
 
 use super::difference::{Changes, version_stands};
 use super::load::{load_and_warn, warn_of_mistakes};
-use super::preview::{affected, preview};
+use super::preview::{affected, losses, preview};
 use super::services::approvals;
 use super::{file, running};
 use crate::api::reply::Activation;
@@ -47,6 +47,9 @@ pub(super) struct Apply {
     /// only show what would change
     #[argh(switch)]
     dry_run: bool,
+    /// apply it even if a running service is known not to start again
+    #[argh(switch)]
+    force: bool,
     /// do not ask
     #[argh(switch, short = 'y')]
     yes: bool,
@@ -77,6 +80,7 @@ impl Apply {
                 Changes::between(&running, cluster).print();
                 let present = if running.services.is_empty() { Services::default() } else { agent.report()? };
                 preview(&running, cluster, &present).iter().for_each(print_text);
+                self.refuse_losses(&losses(&running, cluster, &present, &agent.report()?))?;
                 services.extend(affected(&running, cluster, &present).map(|(name, _)| name));
                 lines = approvals(&running, cluster);
                 warn_of_removed(&running, cluster);
@@ -103,6 +107,14 @@ impl Apply {
         match self.follow(Settings::from_cluster(cluster).stamp(), &lines)? {
             Exit::Ok => self.follow_services(&services),
             exit => Ok(exit),
+        }
+    }
+
+    fn refuse_losses(&self, losses: &[String]) -> Result<(), Failure> {
+        losses.iter().for_each(print_error);
+        match losses.is_empty() || self.force {
+            true => Ok(()),
+            false => Err((Exit::Config, "nothing was changed. `config apply --force` does it anyway".into())),
         }
     }
 

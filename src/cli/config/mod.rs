@@ -39,7 +39,7 @@ pub use file::{FileError, Loaded, load};
 pub(super) use file::{new_key, write};
 pub use import::{Given, Imported, import};
 pub(super) use load::load_and_warn;
-pub use preview::preview;
+pub use preview::{losses, preview};
 pub use services::warnings;
 pub use warnings::unfit_for_image;
 

@@ -1,8 +1,11 @@
 //! Predicts which services a new configuration starts, stops, restarts or moves.
 
-use crate::api::report::Services;
+use std::path::Path;
+
+use crate::api::report::{Nodes, Services};
 use crate::config::Cluster;
-use crate::config::service::Service;
+use crate::config::service::{Kind, Required, Service};
+use crate::resource::ocf;
 
 /// One sentence for each service that the change affects. `present` is their state now.
 pub fn preview(running: &Cluster, next: &Cluster, present: &Services) -> Vec<String> {
@@ -63,8 +66,68 @@ fn effect(old: &Service, new: &Service, index: usize, next: &Cluster, present: &
         effects.push(format!("moved from {owner} if a preferred node can run it"));
     }
     // The new resources may overlap the old ones, so no service is placed until those are stopped.
-    let others = if frozen && changed { ". Thaw it first: until then no new or changed service starts" } else { "" };
+    let others =
+        if frozen && changed { ". Thaw it first: until then no service gets a new disk or daemon" } else { "" };
     (!effects.is_empty()).then(|| format!("{when}will be {}{others}", effects.join(", and ")))
+}
+
+/// Rule S8: a sentence for each running service that the change would stop, and that is known not to start again.
+pub fn losses(running: &Cluster, next: &Cluster, present: &Services, nodes: &Nodes) -> Vec<String> {
+    let loss = |new: Service| {
+        let (old, owner) = (running.services.get(new.id())?, owner_of(&new, present)?);
+        let why = obstacle(&old, &new, present, nodes)?;
+        Some(format!("Service {} would be stopped on {owner}, and could not start again: {why}.", new.name))
+    };
+    next.services.iter().filter_map(loss).collect()
+}
+
+fn obstacle(old: &Service, new: &Service, present: &Services, nodes: &Nodes) -> Option<String> {
+    let state = present.named(&new.name)?;
+    let listed =
+        || nodes.machines().filter(|node| new.nodes.is_empty() || new.nodes.iter().any(|id| id.get() == node.id));
+    let changed = old.resources_digest() != new.resources_digest();
+    if !changed && listed().any(|node| state.owner.as_ref() == Some(&node.name)) {
+        return None;
+    }
+    let gained = || new.kinds().filter(|kind| old.kinds().all(|old| old != *kind));
+    let may_overlap = gained().any(|kind| !kind.is_endpoint() && !matches!(kind, Kind::Requires(_)));
+    if let Some(other) = present.outdated.iter().find(|other| may_overlap && other.name != *new.name) {
+        return Some(format!("{}, as it was configured before, has not stopped on {}", other.name, other.node));
+    }
+    if let Some(node) =
+        nodes.machines().find(|node| state.strays.contains(&node.id) && state.owner.as_ref() != Some(&node.name))
+    {
+        return Some(format!("{} has a stray copy of it", node.name));
+    }
+    let missing = gained().find_map(|kind| missing_file(&kind, new));
+    if let Some((node, path)) = listed().find(|node| node.local).zip(missing) {
+        return Some(format!("{} has no {path}", node.name));
+    }
+    // A change of the resources may be the remedy for what bars a node now.
+    let reported = |id| state.obstacles.iter().find(|it| !changed && it.nodes.contains(&id));
+    let reasons = listed().map(|node| match node.member {
+        false => Some(format!("{} is not a member", node.name)),
+        true if present.drained.contains(&node.id) => Some(format!("{} is drained", node.name)),
+        true => reported(node.id).map(|obstacle| format!("{}: {}", node.name, obstacle.text)),
+    });
+    let reasons: Vec<String> = reasons.collect::<Option<_>>()?;
+    Some(if reasons.is_empty() { "none of its nodes is a member".into() } else { reasons.join("; ") })
+}
+
+/// The script of a resource, if this machine lacks it, and no file system of the service could have it.
+fn missing_file(kind: &Kind, service: &Service) -> Option<String> {
+    let path = match kind {
+        Kind::Agent { agent, .. } => ocf::path(agent),
+        Kind::Program(_) => kind.approval()?.into(),
+        _ => return None,
+    };
+    let has_it = |kind| match kind {
+        Kind::Mount { directory, .. } | Kind::Requires(Required::Mount { directory, .. }) => {
+            path.starts_with(&*directory)
+        }
+        _ => false,
+    };
+    (!service.kinds().any(has_it) && Path::new(&path).symlink_metadata().is_err()).then_some(path)
 }
 
 fn owner_of<'a>(service: &Service, present: &'a Services) -> Option<&'a str> {
