@@ -36,14 +36,10 @@ struct Clients {
 
 impl Clients {
     fn of(cluster: &Cluster, node: NodeId) -> Clients {
-        let service = cluster.services.iter().find_map(|service| {
-            service.resources.iter().find_map(|resource| match resource.kind {
-                Kind::Address { address, interface, .. } if resource.monitor_link != Some(false) => {
-                    Some((address, interface))
-                }
-                _ => None,
-            })
-        });
+        let service = match cluster.services.first_address() {
+            Some(Kind::Address { address, interface, .. }) => Some((address, interface)),
+            _ => None,
+        };
         Clients { service, own: cluster.node(node).and_then(|node| Some(node.addresses.first()?.ip)) }
     }
 

@@ -34,8 +34,7 @@ impl Agent {
 
     fn begin_leaving(&mut self, now_ms: u64, asks: bool) {
         // The time limit of the workload begins after that of the services.
-        let stop_ms = self.node.supervised().map(|service| service.spec.longest_stop_ms()).max();
-        self.leaving.begin(now_ms + stop_ms.unwrap_or(0), asks);
+        self.leaving.begin(now_ms + self.node.services_stop_ms(), asks);
         self.close_workload(now_ms);
     }
 

@@ -51,7 +51,6 @@ impl Agent {
             paths,
             mismatches,
             host,
-            resources,
             ..
         } = self;
         let tracker: &Tracker = probes.tracker();
@@ -156,7 +155,7 @@ impl Agent {
                         Ok(())
                     }
                     SocketQuery::SystemDown => {
-                        let (stopped, stop_ms) = (node.services_are_stopped(), resources.stop_ms());
+                        let (stopped, stop_ms) = (node.services_are_stopped(), node.services_stop_ms());
                         return reply::plain(out, |text| host.down(now_ms, stopped, stop_ms, text));
                     }
                     query => {

@@ -556,17 +556,8 @@ impl<'a> Import<'a> {
 
 /// Does this text begin with a key whose default is as safe as any value?
 fn has_default(text: &str) -> bool {
-    const KEYS: [&str; 8] = [
-        "version",
-        "port",
-        "min_score",
-        "interval_ms",
-        "tko",
-        "max_pause_ms",
-        "options",
-        "restarts",
-        "restart_window_ms",
-    ];
+    const KEYS: [&str; 8] =
+        ["version", "port", "min_score", "interval_ms", "tko", "max_pause_ms", "restarts", "restart_window_ms"];
     text.split_once(" = ").is_some_and(|(key, _)| KEYS.contains(&key))
 }
 

@@ -140,8 +140,8 @@ impl Check {
         let on_network = cluster.nodes.iter().flat_map(|node| &node.addresses).any(|address| !address.ip.is_loopback());
         if on_network && cluster.qdisk.as_ref().is_some_and(|qdisk| qdisk.heuristics.is_empty()) {
             print_error(
-                "A quorum disk without a heuristic lets one node evict the others after a long network outage; a \
-                 [[qdisk.heuristic]] that pings the router prevents that.",
+                "Without a heuristic, the router of the clients' network decides which side of an even split goes on. \
+                 If there is none, add a [[qdisk.heuristic]] that pings a machine which is always up.",
             );
         }
         let qdisk = cluster.qdisk.as_ref().map_or(String::new(), |qdisk| format!(", quorum disk with {}", qdisk.votes));

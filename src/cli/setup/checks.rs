@@ -8,6 +8,7 @@ use super::survey::{Address, Survey, is_plain, names};
 use super::system::leaves_watchdog;
 use crate::cli::remote::quote;
 use crate::config::Cluster;
+use crate::config::service::{Kind, in_network};
 
 /// The version that all machines should have.
 pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -95,6 +96,27 @@ pub(super) fn addresses(machines: &[Survey], addresses: &[Option<Address<'_>>], 
                  the DHCP server."
             ));
         }
+    }
+}
+
+/// Rule S7: warns unless a heuristic or the router of the clients' network tells a node that its cable is dead.
+pub(super) fn witness(machines: &[Survey], cluster: &Cluster, plan: &mut Plan) {
+    let clients = cluster.services.first_address();
+    let is_witness = |gateway: &str| {
+        gateway.parse().is_ok_and(|gateway| match clients {
+            Some(Kind::Address { address, prefix, .. }) => in_network(gateway, address, prefix),
+            _ => true,
+        })
+    };
+    // Azure's hosts answer ARP themselves.
+    let has_none = |machine: &Survey| machine.has("azure") || !machine.all("gateway").into_iter().any(is_witness);
+    let needs_one = cluster.qdisk.as_ref().is_some_and(|qdisk| qdisk.heuristics.is_empty());
+    if let Some(names) = names(machines, &has_none).filter(|_| needs_one) {
+        plan.warn(format!(
+            "No router of the clients' network answers {names}. If the network of a node fails and keeps its \
+             carrier, as in a VM, its services stay there, and after 5 minutes the healthy node may be reset. Let \
+             [[qdisk.heuristic]] ping a machine that is always up."
+        ));
     }
 }
 

@@ -81,6 +81,7 @@ done
 sed 's/^/mac /' /sys/class/net/*/address
 ip route show default | while read -r _ _ router _; do
 	! ping -c 1 -W 1 "$router" >/dev/null || fact "router $router"
+	! ip neighbour show "$router" | grep -q lladdr || fact "gateway $router"
 done
 
 watchdog=/sys/class/watchdog/watchdog0

@@ -122,6 +122,7 @@ impl Planner<'_> {
         let disk_steps = std::mem::take(&mut plan.steps);
         let writes = |format| disk_steps.iter().any(|step| step.action == Action::Format(format));
         self.check_changes(writes(Format::Qdisk), plan);
+        checks::witness(self.machines, self.cluster, plan);
         self.install(plan);
         self.install_tools(&writes, plan);
         self.check_disk(plan);

@@ -289,7 +289,8 @@ fn write_service(given: &str, choices: &Choices, source: &mut Source) {
     let resource = |kind: &str, keys: String| format!("\n[[service.resource]]\nkind = \"{kind}\"\n{keys}\n");
     source.set_note("service", given);
     source.0 += &format!(
-        "\n# It runs on one node at a time. Add its unit as the last resource.\n[[service]]\nname = \"{service}\"\n"
+        "\n# It runs on one node at a time. Add its unit as the last resource.\n[[service]]\nname = \"{service}\"\n\
+         # Add every [[data]] disk that it comes to use.\ndisks = [{device:?}]\n"
     );
     if choices.is_xfs {
         source.set_note("file system", "xfs");

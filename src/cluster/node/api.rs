@@ -187,6 +187,11 @@ impl Node {
         self.services.supervised()
     }
 
+    /// The longest time that stopping all services may take.
+    pub fn services_stop_ms(&self) -> u64 {
+        self.supervised().map(|service| service.spec.longest_stop_ms()).max().unwrap_or(0)
+    }
+
     /// True if this node holds no service, and if no service would wait for it after it has left.
     pub fn services_are_stopped(&self) -> bool {
         services::are_stopped(&self.cx, &self.state, &self.services)

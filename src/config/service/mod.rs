@@ -38,6 +38,12 @@ impl Services {
         self.iter().any(|service| service.kinds().any(|kind| test(&kind)))
     }
 
+    /// The first address whose link is monitored. Its network counts as that of the clients (rule S7).
+    pub fn first_address(&self) -> Option<Kind> {
+        let is_it = |it: &Resource| matches!(it.kind, Kind::Address { .. }) && it.monitor_link != Some(false);
+        self.iter().find_map(|service| service.resources.iter().find(is_it)).map(|resource| resource.kind)
+    }
+
     /// True if every byte of these decoded services belongs to one of them.
     pub(super) fn is_well_formed(&self) -> bool {
         self.is_exact() && self.iter().all(|service| service.resources.is_exact())

@@ -89,7 +89,7 @@ impl Display for WithNames<'_, Waiting> {
             Waiting::Network(nodes) => write!(
                 f,
                 "heartbeats from {}: the quorum disk shows that they are running. If this persists, repair the \
-                 network, or switch off the nodes that this one cannot hear",
+                 network, or `fence` or switch off the nodes that this one cannot hear",
                 WithNames(snapshot, nodes)
             ),
             Waiting::Coordinator(node) if node == snapshot.status.node => f.write_str("a new view to be agreed"),

@@ -18,6 +18,7 @@ use crate::base::NodeSet;
 use crate::cluster::status::Waiting;
 use crate::config::Demand;
 use crate::config::check::EXAMPLE_KEY;
+use crate::disk::NodeFlags;
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     let (status, agent) = (snapshot.status, snapshot.agent);
@@ -70,6 +71,14 @@ fn details(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     writeln!(out, "Node votes: {}", status.node_votes)?;
     writeln!(out, "Quorum: {}{}", status.quorum, if status.quorate { "" } else { " Activity blocked" })?;
     super::heuristics::score_line(snapshot, out)?;
+    let uplinks = [
+        (NodeFlags::UPLINK_DOWN, "NO CARRIER"),
+        (NodeFlags::UPLINK_UNKNOWN, "no router answers, so only a lost carrier is noticed; add a ping heuristic"),
+        (NodeFlags::UPLINK_SILENT, "its router or a heuristic HAS STOPPED ANSWERING"),
+    ];
+    if let Some((_, state)) = uplinks.iter().find(|(flag, _)| status.flags.contains(*flag)) {
+        writeln!(out, "Clients' network: {state}")?;
+    }
     super::nodes::nearest_miss(snapshot, out)?;
     super::nodes::tolerated(snapshot, out)?;
     match status.renewed_ms_ago {

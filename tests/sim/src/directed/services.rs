@@ -467,7 +467,7 @@ pub(super) fn v3_new_rival_resets_no_node() {
     world.add_defect(Defect::Hangs(Stop), set(&[2]), MOUNT, FOREVER);
     reconfigure(&mut world, |settings| settings.services[1].apart_from.set(0, true));
     expect_resets(&mut world, 0);
-    assert!(times(&world, Stop, MOUNT).len() > 1);
+    assert_eq!((times(&world, Stop, MOUNT).len(), world.answering(ADDRESS)), (1, set(&[2])));
 }
 
 /// V5: another name does not end the wait for an evicted owner.
