@@ -370,7 +370,7 @@ impl Agent {
         let step_ms = clock::boottime_ms();
         self.node.step(step_ms, event, &mut self.actions, &mut self.log);
         self.follow_config();
-        self.resources.follow(&self.node, &self.cluster);
+        self.resources.follow(self.node.supervised(), &self.cluster);
         self.machine.incarnation = self.node.announced_incarnation();
         self.event_log.take_over(&self.log, self.node.departures(), step_ms);
         for action in self.actions.iter() {

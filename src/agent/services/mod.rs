@@ -14,8 +14,8 @@ use super::operator::event_log::EventLog;
 use super::workload::gate;
 use crate::base::limits::SERVICES_MAX;
 use crate::base::{DiskSet, NodeId, ServiceId};
-use crate::cluster::Node;
 use crate::cluster::event::{Action, Event};
+use crate::cluster::services::Supervised;
 use crate::config::service::{Kind, Service};
 use crate::config::{Cluster, defaults};
 use crate::resource::required;
@@ -52,17 +52,18 @@ impl Resources {
     }
 
     /// Takes the definitions by which the core supervises its services. `cluster` is the active configuration.
-    pub fn follow(&mut self, node: &Node, cluster: &Cluster) {
+    pub fn follow<'a>(&mut self, all: impl Iterator<Item = Supervised<'a>> + Clone, cluster: &Cluster) {
         // Until this node is a member, the core supervises nothing.
-        let is_configured =
-            |id| node.supervised().next().is_none() && node.settings().services.iter().any(|it| it.id == id);
-        let is_wanted = |id| node.supervised().any(|it| it.spec.id == id) || is_configured(id);
+        if all.clone().next().is_none() && !cluster.services.is_empty() {
+            return;
+        }
+        let is_wanted = |id| all.clone().any(|it| it.spec.id == id);
         while let Some(index) = self.runners.iter().position(|runner| !is_wanted(runner.service)) {
             self.runners.swap_remove(index).abandon();
             let (old, _) = self.services.swap_remove(index);
             self.update_drop_ins(&old);
         }
-        for supervised in node.supervised() {
+        for supervised in all {
             let id = supervised.spec.id;
             if self.index(id).is_none_or(|index| self.services[index].1 != supervised.spec.digest) {
                 cluster.services.get(id).into_iter().for_each(|service| self.define(service));

@@ -183,7 +183,7 @@ impl Node {
     }
 
     /// The services that this node supervises.
-    pub fn supervised(&self) -> impl Iterator<Item = Supervised<'_>> {
+    pub fn supervised(&self) -> impl Iterator<Item = Supervised<'_>> + Clone {
         self.services.supervised()
     }
 

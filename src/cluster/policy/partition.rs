@@ -75,7 +75,7 @@ pub(super) fn tie_is_open(
         let (own, theirs) = (strength(cx, state, mine), strength(cx, state, side));
         let has_locks = |side| any_has(NodeFlags::HAS_LOCKSPACES, side, cx, state);
         let blind_ms = match (own.grade, theirs.grade) {
-            _ if own.votes != theirs.votes => return false,
+            _ if cx.votes(mine, false) != cx.votes(side, false) => return false,
             (Some(Grade::Good), _) | (Some(Grade::Unknown), Some(Grade::Down)) => 0,
             // Neither side can use its file systems meanwhile.
             (Some(Grade::Unknown), _) if has_locks(mine) && has_locks(side) => HOLD_DOWN_MS,

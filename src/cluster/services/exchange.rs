@@ -81,7 +81,7 @@ impl Services {
     }
 
     /// The services that this node supervises.
-    pub fn supervised(&self) -> impl Iterator<Item = Supervised<'_>> {
+    pub fn supervised(&self) -> impl Iterator<Item = Supervised<'_>> + Clone {
         self.supervisor.instances.iter().map(Instance::supervised)
     }
 

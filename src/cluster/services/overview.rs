@@ -278,16 +278,21 @@ impl Overview<'_> {
 
     /// The best of these members.
     pub(super) fn best_among(&self, service: usize, nodes: NodeSet) -> Option<NodeId> {
-        let moved_to = self.directive(service).moved_to;
         let free =
             nodes.without(self.owners(service)).without(self.unsure(service)).without(self.stuck_strays(service));
+        free.iter()
+            .filter(|node| self.obstacle(service, *node).is_none())
+            .min_by_key(|node| self.weight(service, *node))
+    }
+
+    /// The lower it is, the better is the node for the service.
+    pub(super) fn weight(&self, service: usize, node: NodeId) -> impl Ord {
+        let (moved_to, ServiceReport { was_here, give_ups, .. }) =
+            (self.directive(service).moved_to, self.report(service, node));
         let avoids = |one: usize, other| self.specs[one].prefer_apart_from.contains(other);
-        free.iter().filter(|node| self.obstacle(service, *node).is_none()).min_by_key(|&node| {
-            let ServiceReport { was_here, give_ups, .. } = self.report(service, node);
-            let load = self.others_on(service, node).count();
-            let is_avoided = self.others_on(service, node).any(|it| avoids(service, it) || avoids(it, service));
-            (moved_to != Some(node), !was_here, give_ups, is_avoided, self.specs[service].rank(node), load)
-        })
+        let is_avoided = self.others_on(service, node).any(|it| avoids(service, it) || avoids(it, service));
+        let load = self.others_on(service, node).count();
+        (moved_to != Some(node), !was_here, give_ups, is_avoided, self.specs[service].rank(node), load)
     }
 
     /// True if the service should run, and has no owner on which it runs well.

@@ -281,7 +281,9 @@ fn has_better_place(service: usize, owner: NodeId, overview: &Overview<'_>) -> b
     let Some(best) = overview.best(service).filter(|_| overview.may_hold(service) == NodeSet::of(owner)) else {
         return false;
     };
-    let preferred = spec.rank(best) < spec.rank(owner) && overview.report(service, best).give_ups == 0;
+    // Otherwise the service would be placed on its owner again, and stop and start for ever.
+    let is_better = overview.weight(service, best) < overview.weight(service, owner);
+    let preferred = is_better && spec.rank(best) < spec.rank(owner) && overview.report(service, best).give_ups == 0;
     // A start may be a long repair, which the next node would begin anew.
     let is_starting = overview.report(service, owner).state == State::Starting;
     yields || moved_to.map_or(spec.failback && preferred && !is_starting, |node| node == best)

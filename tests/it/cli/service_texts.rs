@@ -70,9 +70,15 @@ impl World {
     fn new() -> World {
         let text = std::fs::read_to_string("configs/five-node.toml").unwrap() + WEB;
         let cluster = Cluster { services: schema::text::cluster(&text).unwrap().services, ..scene::cluster() };
-        let services = [ServiceReport { state: State::Stopped, ..ServiceReport::default() }; 16];
-        let report =
-            ServicesReport { view: scene::view_id(), version: 1, plan: Plan::default(), services, request: None };
+        let services = [ServiceReport { state: State::Stopped, ..ServiceReport::default() }; _];
+        let report = ServicesReport {
+            view: scene::view_id(),
+            version: 1,
+            plan: Plan::default(),
+            services,
+            outdated: None,
+            request: None,
+        };
         let (status, reports) = (scene::active(), [Some(report); 64]);
         let mut world = World { cluster, status, reports, pending: None, names: vec![], traces: Ring::new() };
         world.is(1, State::Running);

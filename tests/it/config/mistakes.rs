@@ -49,7 +49,7 @@ fn one_damaged_line_is_one_mistake() {
             };
             for line in damaged {
                 let text = [&lines[..at], &[&line], &lines[at + 1..]].concat().join("\n");
-                let mistakes = text::review(&text, &|_, _| ()).cluster.unwrap_err();
+                let mistakes = text::review(&text, |_| None, &|_, _| ()).cluster.unwrap_err();
                 if mistakes.len() != 1 {
                     wrong += &format!("{name}: {line}: {mistakes:?}\n");
                 }
@@ -63,7 +63,7 @@ fn one_damaged_line_is_one_mistake() {
 fn a_forgotten_header_is_one_mistake() {
     for (header, rest) in [("[cluster]\n", "name"), ("[[node]]\n", "id = 3")] {
         let text = example("same-lun").replace(&format!("{header}{rest}"), rest);
-        let mistakes = text::review(&text, &|_, _| ()).cluster.unwrap_err();
+        let mistakes = text::review(&text, |_| None, &|_, _| ()).cluster.unwrap_err();
         assert!(mistakes.len() == 1 && mistakes[0].what.contains(header.trim()), "{mistakes:?}");
     }
 }

@@ -337,7 +337,7 @@ fn every_refusal_names_place_reason_and_remedy() {
             assert!(text.contains(&old) && !old.is_empty(), "no such text in the file: {old}");
         }
         let text = if old.is_empty() { new } else { text.replacen(&old, &new, 1) };
-        let outcome = match text::review(&text, &|_, _| ()).cluster {
+        let outcome = match text::review(&text, |_| None, &|_, _| ()).cluster {
             Ok(_) => String::from("accepted"),
             Err(mistakes) => mistakes.iter().map(TextError::to_string).collect::<Vec<_>>().join("\n"),
         };

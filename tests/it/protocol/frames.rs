@@ -3,7 +3,9 @@
 use crate::support::samples::*;
 use crate::support::text;
 use quorate::base::limits::{FRAME_BYTES_MAX, LOCKSPACE_NAME_BYTES_MAX, NODES_MAX, PAGE_LOCKSPACES_MAX};
-use quorate::base::service::{Failure, Fault, Obstacle, OnStuck, Operation, Order, Plan, ServiceReport, State};
+use quorate::base::service::{
+    Failure, Fault, Finding, Obstacle, OnStuck, Operation, Order, Plan, Record, ServiceReport, State,
+};
 use quorate::base::{
     Change, ConfigStamp, Incarnation, JoinGeneration, JoinGenerations, LockspaceName, NodeSet, Nonce, PLOCK_ITEMS,
     Phase, Plock, PlockAnswer, PlockItem, PlockRequest, PlockResult, Proposal,
@@ -138,12 +140,17 @@ fn services() -> Message {
         give_ups: 3,
         on_stuck: OnStuck::Ask,
         was_here: true,
+        was_well: true,
+        overdue: Some(7),
+        finding: Some(Finding { resource: 7, exclusive: true, confirmed: true, in_order: true }),
+        record: Record::HasRun,
     };
     let plan = Plan { number: 4, orders: [Order::Run(node(2)); _] };
     Message::Services(ServicesReport {
         view: view(12).id,
         version: 9,
         plan,
+        outdated: Some((ServiceId(9), State::Stuck)),
         services: [service; _],
         request: Some(service_request()),
     })

@@ -4,6 +4,9 @@ use quorate::agent::services::Resources;
 use quorate::base::service::Fault::{Busy, Errno, Exit, Misconfigured, NotInstalled, NotRunning};
 use quorate::base::service::Operation::{Check, Probe, Start, Stop};
 use quorate::base::service::Outcome::{Done, Failed, Found};
+use quorate::cluster::services::Supervised;
+use quorate::cluster::services::spec::ServiceSpec;
+use quorate::config::Cluster;
 use quorate::config::service::Kind;
 use quorate::resource::unit::Unit;
 
@@ -201,9 +204,13 @@ fn the_units_of_the_configuration_have_a_drop_in() {
         let mut next = lab.cluster.clone();
         next.version += 1;
         configure(&mut next, &with_units(["b.service", "c.service"]));
-        resources.follow(lab.cluster.version, &next);
+        let mut follow = |cluster: &Cluster| {
+            let spec = &ServiceSpec::of(&cluster.services.iter().next().unwrap());
+            resources.follow([Supervised { spec, is_starting: false, is_forgotten: false }].into_iter(), &next);
+        };
+        follow(&lab.cluster);
         assert_eq!(guarded(), [true, true, false], "the old services have not stopped yet");
-        resources.follow(next.version, &next);
+        follow(&next);
         assert_eq!(guarded(), [false, true, true]);
     });
 }

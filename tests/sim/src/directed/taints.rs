@@ -350,7 +350,10 @@ pub(super) fn v7_services_are_not_held_up_by_two_taints() {
     (1..=3).for_each(|id| world.hang_disk(node(id), 0, world.now() + 7 * S));
     wait(&mut world, 30 * S);
     reconfigure(&mut world, |settings| {
-        settings.services.iter_mut().for_each(|spec| spec.resources_digest += 1);
+        for spec in &mut settings.services {
+            spec.resources.remove(0);
+            spec.resources_digest += 1;
+        }
     });
     wait(&mut world, 90 * S);
     assert!([ADDRESS, DB_ADDRESS].iter().all(|address| !world.answering(*address).is_empty()), "a service is down");
