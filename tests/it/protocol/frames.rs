@@ -150,7 +150,7 @@ fn services() -> Message {
         view: view(12).id,
         version: 9,
         plan,
-        outdated: Some((ServiceId(9), State::Stuck)),
+        outdated: Some((quorate::base::ServiceId(9), State::Stuck)),
         services: [service; _],
         request: Some(service_request()),
     })
