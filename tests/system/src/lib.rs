@@ -2,6 +2,7 @@
 
 #![allow(missing_docs, reason = "not published; an item whose name says it all has no comment")]
 
+mod accidents;
 pub mod containers;
 pub mod local;
 pub mod suite;

@@ -8,7 +8,7 @@ use libtest_mimic::{Arguments, Failed, Trial};
 use quorate_lab::story::Story;
 
 use crate::vm::{Run, Scenario};
-use crate::{containers, local};
+use crate::{accidents, containers, local};
 use When::{Always, Full};
 
 /// Which test command runs a test.
@@ -31,6 +31,8 @@ const WITHOUT_VMS: &[(&str, When, Test)] = &[
     ("containers::acceptance", Full, containers::acceptance),
     ("containers::package", Full, containers::package),
     ("containers::web", Full, containers::web),
+    ("containers::accidents", Full, accidents::services),
+    ("containers::two-nodes", Full, accidents::two_nodes),
 ];
 
 /// The name of a test, and its arguments for `cargo xtask vm run`. A scenario with trials has a test for each.
@@ -82,6 +84,7 @@ const IN_VMS: &[(&str, When, &str)] = &[
     ("vm::open-iscsi", Full, "open-iscsi"),
     ("vm::like-rhel", Full, "like-rhel"),
     ("vm::kvm-hosts", Full, "kvm-hosts"),
+    ("vm::nfs", Full, "nfs"),
     ("vm::services", Full, "services"),
     ("vm::services-postgres", Full, "services-postgres --minutes 5"),
     ("vm::services-pacemaker", Full, "services-pacemaker --rounds 1"),

@@ -6,9 +6,15 @@ echo $$ >"$4/cgroup.procs"
 ip link add eth0 type veth peer name "to-$1" netns "$6"
 ip address add "$2" dev eth0
 ip link set lo up
-ip link set eth0 up
+ip link set eth0 address "02:00:00:00:00:0${1##*[!0-9]}" up
+ip route add default via 10.0.0.254
 
-# The kernel is the host's, so its settings are read-only, there are no real
+# The kernel removes the loop device when the container's last process has ended.
+loop=$(losetup --find --show "$3/../shared")
+exec 9<"$loop"
+losetup --detach "$loop"
+
+# The kernel is the host's, so its settings are read-only, there are no other
 # devices, and nobody may set its clock, load a module or reboot it.
 exec unshare --mount --pid --uts --ipc --cgroup --fork --kill-child sh -euc '
 mount -t overlay root -o "lowerdir=$3/../lower,upperdir=$3/upper,workdir=$3/work" "$3/root"
@@ -25,11 +31,12 @@ mount -t sysfs -o ro sysfs sys
 mount -t cgroup2 cgroup2 sys/fs/cgroup
 mount -t tmpfs -o mode=755 run run
 mount -t tmpfs -o mode=755 dev dev
-cp -a /dev/null /dev/zero /dev/full /dev/random /dev/urandom /dev/tty dev/
+cp -a /dev/null /dev/zero /dev/full /dev/random /dev/urandom /dev/tty "$7" dev/
+ln -s "$7" dev/shared
 touch dev/console
 pivot_root . host
 umount --lazy /host
 mount --make-rshared /
 exec setpriv --bounding-set -sys_time,-sys_module,-sys_rawio,-sys_boot,-syslog,-mknod \
 	env -i container=lab /lib/systemd/systemd
-' boot "$@"
+' boot "$@" "$loop"

@@ -3,8 +3,10 @@
 //! answers pings. Needs root, and control groups v2 of Linux 5.14 or later.
 
 use std::cell::RefCell;
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -36,9 +38,27 @@ pub struct Containers {
     /// A process whose network namespace has a bridge for each set of a split.
     switch: Process,
     data: Vec<DataDisk>,
-    disks: PathBuf,
+    /// The directory that all nodes have as /disks.
+    pub disks: PathBuf,
     run: RunDir,
-    _tree: Tree,
+    _system: Arc<System>,
+}
+
+/// The files from which any number of clusters boot.
+pub struct System {
+    tree: Tree,
+    binary: PathBuf,
+}
+
+impl System {
+    /// Installs the package in the system that `unpack` makes.
+    pub fn install(unpack: impl FnOnce(&RunDir) -> Result<Tree>) -> Result<Arc<Self>> {
+        apt::ensure_for_resources()?;
+        let tree = unpack(&RunDir::create()?)?;
+        tree.add_file("quorate.deb", 0o644, fs::read(deb::package()?)?)?;
+        tree.run(include_str!("install.sh"))?;
+        Ok(Arc::new(Self { binary: tree.root().join("usr/sbin/quorate"), tree }))
+    }
 }
 
 struct Node {
@@ -59,29 +79,36 @@ impl Containers {
     /// Installs the package and this configuration in a system with [`Tree::with_servers`], and boots all nodes. They
     /// are numbered from 1, and have addresses in 10.0.0.0/24.
     pub fn start(config: &Config) -> Result<Self> {
-        apt::ensure_for_resources()?;
-        let (run, disks, mut config) = (RunDir::create()?, disk::directory()?, config.clone());
-        println!("run directory: {}; logs and disks: {}", run.files().display(), disks.display());
-        config.cluster = disk::emulated(&config.cluster)?;
-        let tree = Tree::with_servers(&run)?;
-        tree.add_file("quorate.deb", 0o644, fs::read(deb::package()?)?)?;
-        tree.run(include_str!("install.sh"))?;
-        tree.add_file(&WRITER[1..], 0o755, fs::read(build::guest()?)?)?;
-        tree.add_file("etc/quorate/config", 0o600, config.blob()?)?;
-        std::os::unix::fs::symlink(tree.root(), run.file("lower"))?;
+        let system = System::install(Tree::with_servers)?;
+        system.tree.add_file(&WRITER[1..], 0o755, fs::read(build::guest()?)?)?;
+        let all = Self::boot_all(&system, disk::emulated(&config.cluster()?)?)?;
+        println!("run directory: {}; logs and disks: {}", all.run.files().display(), all.disks.display());
+        Ok(all)
+    }
 
-        let config = config.cluster()?;
+    /// Boots all nodes of a configuration that names the emulated disks. Each has the same ext4 as /dev/shared.
+    pub fn boot_all(system: &Arc<System>, config: Cluster) -> Result<Self> {
+        let (run, disks) = (RunDir::create()?, disk::directory()?);
+        std::os::unix::fs::symlink(system.tree.root(), run.file("lower"))?;
+        fs::write(run.file("config"), xtask::config::blob(&config)?)?;
         let data = disk::create_all(&config, &disks)?;
-        disk::format_qdisk(&config, &disks, &build::binary()?, &tree.root().join("etc/quorate/config"))?;
+        disk::format_qdisk(&config, &disks, &system.binary, &run.file("config"))?;
+        process::output(Command::new("mkfs.ext4").arg(run.file("shared")).arg("400M"))?;
         let nodes = config.nodes.iter().map(|node| Node::create(node, &run)).collect::<Result<_>>()?;
-        let containers = Self { config, nodes, switch: start_switch(&run)?, data, disks, run, _tree: tree };
+        let containers =
+            Self { config, nodes, switch: start_switch(&run)?, data, disks, run, _system: Arc::clone(system) };
         containers.ids().into_iter().try_for_each(|id| containers.boot(id))?;
         Ok(containers)
     }
 
     /// Runs a shell command in a container, and returns its output. It must succeed.
     pub fn shell(&self, id: u8, line: &str) -> Result<String> {
-        let output = self.enter(id, line, ANSWER_WITHIN)?;
+        self.shell_within(id, line, ANSWER_WITHIN)
+    }
+
+    /// The same for a command that takes longer.
+    pub fn shell_within(&self, id: u8, line: &str, within: Duration) -> Result<String> {
+        let output = self.enter(id, line, within)?;
         let text = console::text(&[output.stdout, output.stderr].concat());
         ensure!(output.status.success(), "`{line}` on node {id} failed with {}:\n{text}", output.status);
         Ok(text)
@@ -94,6 +121,43 @@ impl Containers {
         command
     }
 
+    /// Starts a thread in the same place.
+    pub fn spawn_client(&self, client: impl FnOnce() + Send + 'static) -> Result<()> {
+        let network = fs::File::open(format!("/proc/{}/ns/net", self.switch.id()))?.into_file();
+        std::thread::spawn(move || rustix::thread::move_into_link_name_space(network.as_fd(), None).map(|()| client()));
+        Ok(())
+    }
+
+    /// Lets the nodes' default router answer.
+    pub fn add_router(&self) -> Result<()> {
+        process::output(self.client("ip").args(["address", "add", "10.0.0.254/24", "dev", "bridge0"])).map(drop)
+    }
+
+    /// Connects a node to this set of a split. Its carrier stays.
+    pub fn set_bridge(&self, id: u8, bridge: usize) -> Result<()> {
+        self.node(id)?.state.borrow_mut().bridge = bridge;
+        self.plug(self.node(id)?)
+    }
+
+    /// Returns after a time in which no data disk has answered, nor a quorum disk on the same LUN.
+    pub fn silence_storage(&self, length: Duration) -> Result<()> {
+        disk::between_commands(&self.data, || {
+            std::thread::sleep(length);
+            Ok(())
+        })
+    }
+
+    /// False if a node that was switched on has reset itself.
+    pub fn is_on(&self, id: u8) -> Result<bool> {
+        self.node(id)?.is("populated")
+    }
+
+    /// Ends the containers, and removes their logs and disks too.
+    pub fn remove(self) -> Result<()> {
+        drop(self.nodes);
+        Ok(fs::remove_dir_all(self.run.files()).and(fs::remove_dir_all(&self.disks))?)
+    }
+
     fn node(&self, id: u8) -> Result<&Node> {
         self.nodes.get(usize::from(id).wrapping_sub(1)).with_context(|| format!("there is no node {id}"))
     }
@@ -104,7 +168,7 @@ impl Containers {
         let mut command = Command::new("timeout");
         command.args(["--signal=KILL", &within.as_secs_f64().to_string(), "nsenter", "--target", systemd.trim()]);
         command.args(["--mount", "--pid", "--net", "--uts", "--ipc", "--root", "--wd", "/bin/sh", "-c", line]);
-        Ok(command.env_clear().env("PATH", "/usr/sbin:/usr/bin").output()?)
+        Ok(command.env_clear().env("PATH", "/usr/sbin:/usr/bin").env("DEBIAN_FRONTEND", "noninteractive").output()?)
     }
 
     /// Connects a node's port to the bridge of its set, or to none.
@@ -166,7 +230,7 @@ impl Machines for Containers {
     }
 
     fn boot_if_reset(&self, id: u8) -> Result<()> {
-        if self.node(id)?.is("populated")? { Ok(()) } else { self.kill(id).and_then(|()| self.boot(id)) }
+        if self.is_on(id)? { Ok(()) } else { self.kill(id).and_then(|()| self.boot(id)) }
     }
 
     fn set_link(&self, id: u8, up: bool) -> Result<()> {
@@ -176,10 +240,7 @@ impl Machines for Containers {
 
     fn split(&self, sets: &[&[u8]]) -> Result<()> {
         for (bridge, set) in sets.iter().enumerate() {
-            for &id in *set {
-                self.node(id)?.state.borrow_mut().bridge = bridge;
-                self.plug(self.node(id)?)?;
-            }
+            set.iter().try_for_each(|id| self.set_bridge(*id, bridge))?;
         }
         Ok(())
     }
@@ -222,12 +283,14 @@ impl Node {
         let (name, own) = (node.name.to_string(), run.file(&node.name));
         ["upper/etc/quorate", "work", "root"].iter().try_for_each(|dir| fs::create_dir_all(own.join(dir)))?;
         fs::write(own.join("upper/etc/quorate/node"), node.id.to_string())?;
+        fs::copy(run.file("config"), own.join("upper/etc/quorate/config"))?;
         let mounts = fs::read_to_string("/proc/self/mounts")?;
         let cgroups = mounts.lines().map(|line| line.split(' ').collect::<Vec<_>>()).find(|of| of[2] == "cgroup2");
         let cgroups = Path::new(cgroups.context("control groups v2 are not mounted")?[1]);
         Ok(Self {
             address: format!("{}/24", node.addresses[0].ip),
-            cgroup: cgroups.join(format!("quorate-lab-{}-{name}", std::process::id())),
+            cgroup: cgroups
+                .join(format!("quorate-lab-{}-{name}", run.files().file_name().unwrap_or_default().display())),
             state: RefCell::new(State { process: None, bridge: 0, link: true }),
             name,
         })
@@ -260,8 +323,11 @@ impl Drop for Node {
 
 fn start_switch(run: &RunDir) -> Result<Process> {
     let log = run.file("switch.log");
-    let bridges: String = (0..BRIDGES).map(|n| format!("ip link add bridge{n} up type bridge; ")).collect();
-    let script = format!("{bridges}ip address add {CLIENT} dev bridge0; echo ready; exec sleep infinity");
+    let bridges: String =
+        (0..BRIDGES).map(|n| format!("ip link add bridge{n} address 02:00:00:00:01:0{n} up type bridge; ")).collect();
+    let script = format!(
+        "{bridges}echo 1 >/proc/sys/net/ipv4/conf/all/arp_ignore; ip address add {CLIENT} dev bridge0; echo ready; exec sleep infinity"
+    );
     let mut switch = Process::start("switch", Command::new("unshare").args(["--net", "sh", "-ec", &script]), &log)?;
     wait::until("the switch", ANSWER_WITHIN, || {
         switch.check_alive()?;

@@ -49,7 +49,7 @@ pub struct Installed {
 /// The Debian of the lab, unless a scenario is given another: 13.
 pub const SUITE: &str = "trixie";
 /// The scenarios with servers name PostgreSQL 15 and use the syntax of Pacemaker 2, which Debian 12 has.
-const SERVERS_SUITE: &str = "bookworm";
+pub const SERVERS_SUITE: &str = "bookworm";
 /// The mount point of the shared file system.
 pub const MOUNT_POINT: &str = "/storage";
 /// The file to which the service on the shared file system writes, without the node's name.

@@ -178,6 +178,7 @@ pub const SCENARIOS: &[Scenario] = &[
         trials: Vec::new,
         run: setup::guest::kvm_hosts,
     },
+    Scenario { name: "nfs", what: "an NFS server whose client holds locks", trials: Vec::new, run: setup::guest::nfs },
     Scenario {
         name: "services",
         what: "Apache on two nodes with every kind of fault",

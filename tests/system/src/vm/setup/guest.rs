@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use quorate_lab::story::Story;
 use quorate_lab::vm::distro::Tree;
 use quorate_lab::vm::lab::{Lab, LabOptions};
@@ -19,6 +19,7 @@ type System = (&'static str, &'static str);
 pub(super) const WITH_ISCSI: System = ("iscsi", "open-iscsi lvm2 xfsprogs kexec-tools needrestart");
 const WITH_NETWORKS: System = ("networks", "ifenslave bridge-utils network-manager corosync qemu-utils");
 const LIKE_RHEL: System = ("like-rhel", "open-iscsi lvm2 xfsprogs dracut network-manager firewalld rpm");
+const WITH_NFS: System = ("nfs", "open-iscsi lvm2 e2fsprogs nfs-kernel-server resource-agents python3");
 /// The smallest xfs has 300 MiB.
 const DISK_BYTES: u64 = 400 << 20;
 
@@ -57,11 +58,33 @@ pub fn like_rhel(run: &Run, story: &mut Story) -> Result<()> {
     play(run, story, LIKE_RHEL, &rpm::both(&paths::lab())?[0], &steps.concat())
 }
 
+/// An NFS server through a move, a power loss and a pause.
+pub fn nfs(run: &Run, story: &mut Story) -> Result<()> {
+    play(
+        run,
+        story,
+        WITH_NFS,
+        &deb::package()?,
+        &[include_str!("guest/debian.txt"), include_str!("guest/nfs.txt")].concat(),
+    )
+}
+
+/// Adds the client, and the listings of the page.
+fn add_nfs_files(tree: &Tree) -> Result<()> {
+    let page = fs_err::read_to_string(paths::workspace().join("docs/guide/nfs.md"))?;
+    for language in ["sh", "toml"] {
+        let listing = page.split("```").find_map(|part| part.strip_prefix(language)).context("a listing is missing")?;
+        tree.add_file(&format!("root/nfs.{language}"), 0o644, listing)?;
+    }
+    tree.add_file("root/client.py", 0o644, include_str!("guest/nfs_client.py"))
+}
+
 fn play(run: &Run, story: &mut Story, system: System, package: &Path, steps: &str) -> Result<()> {
     let (files, two_cards) = (RunDir::create()?, system == WITH_NETWORKS);
     let installed = Some(story.step("install Debian", |_| {
         let tree = Tree::with_second_shell(&run.suite, system.0, &stock(system.1), &files)?;
         tree.run("rm -f /etc/systemd/system/*.wants/corosync* /etc/systemd/system/*.wants/NetworkManager*")?;
+        (system == WITH_NFS).then(|| add_nfs_files(&tree)).transpose()?;
         into_disk(tree, package, &files)
     })?);
     let options = LabOptions { board: BOARD.into(), data_bytes: DISK_BYTES, installed, ..run.options(3, None) };

@@ -137,6 +137,16 @@ healthy() {
 	quiet -b
 }
 
+# Succeeds if the client's two files are locked on this node, and grow.
+serves_nfs() {
+	for file in /srv/nfs/export/v3 /srv/nfs/export/v4; do
+		bytes=$(stat -c %s $file)
+		sleep 2
+		[ "$(stat -c %s $file)" -gt "$bytes" ]
+		grep "POSIX.*:$(stat -c %i $file) " /proc/locks
+	done
+}
+
 # Prints the seconds from the start of the kernel to the root file system, and to the login.
 boot_times() {
 	dmesg | sed -n 's/^\[ *\([0-9.]*\)\] EXT4-fs (vda): mounted.*/root after \1 s/p'

@@ -1,0 +1,150 @@
+#!/bin/sh
+# The administrator's work under either cluster manager: `lab FUNCTION ARGUMENT...`.
+set -ef
+[ -e /etc/quorate/config ] && manager=quorate || manager=pacemaker
+
+# Replaces quorate by Pacemaker with its defaults, and a power switch that always works.
+use_pacemaker() {
+	rm /etc/quorate/config
+	printf '%s\n' 'totem {' 'version: 2' 'cluster_name: lab' '}' 'quorum {' 'provider: corosync_votequorum' \
+		'two_node: 1' '}' 'nodelist {' >/etc/corosync/corosync.conf
+	printf 'node {\nnodeid: %s\nname: node%s\nring0_addr: 10.0.0.%s\n}\n' 1 1 1 2 2 2 >>/etc/corosync/corosync.conf
+	printf '}\nsystem {\nallow_knet_handle_fallback: yes\n}\n' >>/etc/corosync/corosync.conf
+	printf '#!/bin/sh\nexec lab power_switch\n' | install /dev/stdin /usr/sbin/fence_lab
+	systemctl -q enable corosync pacemaker
+}
+
+# A fence agent. The scenario resets the node for which it finds a file, and removes the file.
+power_switch() {
+	eval "$(grep -E '^(action|nodename)=')"
+	case $action in
+	metadata) echo '<resource-agent name="fence_lab"><parameters/><actions><action name="reboot"/></actions></resource-agent>' ;;
+	reboot | off)
+		: >"/disks/reset-$nodename"
+		while [ -e "/disks/reset-$nodename" ]; do sleep 0.1; done
+		;;
+	esac
+}
+
+# Writes the init script $1 with these commands for start, stop and status.
+script() {
+	printf '#!/bin/sh\ncase $1 in\nstart) %s ;;\nstop) %s ;;\nstatus) %s ;;\nesac\n' "$2" "$3" "$4" |
+		install /dev/stdin "/etc/init.d/$1"
+}
+
+# Copies this directory to the shared file system.
+seed() {
+	mount /dev/shared /mnt && cp -a "$1/." /mnt && umount /mnt
+}
+
+# Sets all services. The words are:
+#   service:NAME[:NODE]   begins one, which prefers this node or else node1
+#   address[:IP], mount:DIRECTORY, requires:DIRECTORY, unit:NAME, program:NAME, agent:TYPE[:A=B,...]
+#   failback, ping        the latter is the heuristic that setup writes if the router answers
+#   KEY=VALUE, @FILE      a line or a file of TOML
+# Under quorate each node prepares itself, and node1 applies it.
+define() { "define_$manager" "$@"; }
+
+define_quorate() {
+	echo >>/etc/quorate/versions
+	sed "s/^version.*/version = $(($(wc -l </etc/quorate/versions) + 1))/" /disks/cluster.toml >/root/cluster.toml
+	for word; do toml "$word" $(echo "$word" | tr : ' '); done >>/root/cluster.toml
+	chmod 600 /root/cluster.toml
+	sed -nE 's/^directory/mount/; s/^(mount|unit|agent|program) = .(.*).$/\1 \2/p' /root/cluster.toml >/etc/quorate/allowed
+	quorate config compile /root/cluster.toml -o /etc/quorate/config
+	[ "$(hostname)" = node2 ] || quorate config apply /root/cluster.toml --yes --timeout 100
+}
+
+toml() {
+	case $2 in
+	address | mount | requires | unit | program | agent) echo "[[service.resource]]\nkind = '$2'" ;;
+	esac
+	case $2 in
+	service) echo "[[service]]\nname = '$3'\nnodes = ['node${4:-1}', 'node$((3 - ${4:-1}))']" ;;
+	failback) echo 'failback = true' ;;
+	ping) echo "[[qdisk.heuristic]]\nkind = 'ping'\ntarget = '10.0.0.254'" ;;
+	address) echo "address = '${3:-10.0.0.50}/24'" ;;
+	mount) echo "device = '/dev/shared'\ndirectory = '$3'" ;;
+	requires) echo "directory = '$3'" ;;
+	unit) echo "unit = '$3.service'" ;;
+	program) echo "program = '/etc/init.d/$3'" ;;
+	agent) echo "agent = 'heartbeat:$3'\nparameters = ['$(echo "$4" | sed "s/,/', '/g")']" ;;
+	@*) cat "${1#@}" ;;
+	*) echo "$1" ;;
+	esac
+}
+
+# Every operation gets 120 s in place of Pacemaker's 20, and every resource a monitor.
+define_pacemaker() {
+	[ "$(hostname)" = node1 ] || return 0
+	stickiness=100 group= places= count=0
+	{
+		echo '<configuration><crm_config/>' && cibadmin --query --scope nodes
+		echo '<resources><primitive id="power" class="stonith" type="fence_lab">'
+		pairs instance power 'pcmk_host_list=node1 node2' && echo '</primitive>'
+		for word; do cib $(echo "$word" | tr : ' '); done
+		echo "</group></resources><constraints>$places</constraints>"
+		echo "<rsc_defaults>$(pairs meta all resource-stickiness=$stickiness)</rsc_defaults>"
+		echo "<op_defaults>$(pairs meta operations timeout=120s)</op_defaults></configuration>"
+	} >/root/cib.xml
+	cibadmin --replace --scope configuration --xml-file /root/cib.xml
+}
+
+cib() {
+	case $1 in
+	service)
+		echo "${group:+</group>}<group id='$2'>" && group=$2
+		places="$places<rsc_location id='$2-place' rsc='$2' node='node${3:-1}' score='50'/>"
+		;;
+	failback) stickiness=0 ;;
+	address) cib agent IPaddr2 "ip=${2:-10.0.0.50},cidr_netmask=24" ;;
+	mount) cib agent Filesystem "device=/dev/shared,directory=$2,fstype=ext4" ;;
+	unit) primitive "class='systemd' type='$2'" ;;
+	program) primitive "class='lsb' type='$2'" ;;
+	agent) primitive "class='ocf' provider='heartbeat' type='$2'" $(echo "$3" | tr , ' ') ;;
+	esac
+}
+
+primitive() {
+	count=$((count + 1)) && echo "<primitive id='r$count' $1>" && shift
+	pairs instance r$count "$@"
+	echo "<operations><op id='r$count-monitor' name='monitor' interval='10s'/></operations></primitive>"
+}
+
+pairs() {
+	kind=$1 id=$2 && shift 2
+	echo "<${kind}_attributes id='$id-$kind'>"
+	for pair; do echo "<nvpair id='$id-${pair%%=*}' name='${pair%%=*}' value='${pair#*=}'/>"; done
+	echo "</${kind}_attributes>"
+}
+
+# Succeeds if both nodes are members.
+whole() {
+	case $manager in
+	quorate) systemctl -q is-active quorate-services && quorate wait --active --timeout 1 ;;
+	*) crm_mon -1 | grep -q 'Online: . node1 node2' ;;
+	esac
+}
+
+# Asks for service $1 to move to node $2.
+move() {
+	case $manager in
+	quorate) quorate service move "$1" "node$2" --yes --timeout 100 || [ $? = 1 ] ;;
+	*) crm_resource --move --resource "$1" --node "node$2" ;;
+	esac
+}
+
+# Succeeds if the output of quorate's command $1 has the text $2, wherever its lines break.
+says() {
+	quorate $1 2>&1 | tr -s ' \n' ' ' | grep "$2"
+}
+
+# Imports a service with an address, a file system on $1 and the daemon $2, and defines it.
+import() {
+	echo "<cluster name='lab'><clusternodes><clusternode name='10.0.0.1'/></clusternodes><rm><service name='s'>
+		<fs name='f' device='/dev/shared' mountpoint='$1'/><ip address='10.0.0.50'/>$2</service></rm></cluster>" >/root/conf
+	quorate config import /root/conf | sed -n '/^..service.resource/,$p' >/root/imported
+	define service:s @/root/imported
+}
+
+"$@"
