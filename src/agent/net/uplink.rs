@@ -34,6 +34,14 @@ struct Clients {
     own: Option<IpAddr>,
 }
 
+/// What has pointed to the clients' interface, the weakest first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Clue {
+    Cluster,
+    DefaultRoute,
+    Service,
+}
+
 impl Clients {
     fn of(cluster: &Cluster, node: NodeId) -> Clients {
         let service = match cluster.services.first_address() {
@@ -44,12 +52,14 @@ impl Clients {
     }
 
     /// The index of the interface of the service's address, or else of the default route, or else of the cluster.
-    fn interface(&self) -> Option<u32> {
+    fn interface(&self) -> Option<(Clue, u32)> {
         let of_service = self.service.as_ref().and_then(|(ip, name)| match name {
             Some(name) => Some(link(&|link| link.interface.name == **name)?.interface.index),
             None => Some(beside(*ip)?.index),
         });
-        of_service.or_else(|| route(&|route| route.is_default)?.index).or_else(|| Some(beside(self.own?)?.index))
+        let of_route = || Some((Clue::DefaultRoute, route(&|route| route.is_default)?.index?));
+        let of_cluster = || Some((Clue::Cluster, beside(self.own?)?.index));
+        of_service.map(|index| (Clue::Service, index)).or_else(of_route).or_else(of_cluster)
     }
 }
 
@@ -71,7 +81,7 @@ fn beside(ip: IpAddr) -> Option<Assigned> {
 struct Tester {
     clients: Option<Clients>,
     /// The interface of the last test.
-    index: Option<u32>,
+    last: Option<(Clue, u32)>,
     /// The last router that has answered.
     witness: Option<IpAddr>,
 }
@@ -82,18 +92,26 @@ impl Tester {
         if clients.own.is_some_and(|ip| ip.is_loopback()) {
             return Grade::Good;
         }
-        // A network manager removes addresses and routes when the carrier goes, so the last interface comes first.
-        let at = |index: Option<u32>| link(&|link| Some(link.interface.index) == index);
-        let is_same = self.clients.replace(clients.clone()).as_ref() == Some(&clients);
-        let dead = at(self.index).filter(|link| is_same && !link.carrier);
-        let Some(Link { interface, carrier, .. }) = dead.or_else(|| at(clients.interface())) else {
+        if self.clients.replace(clients.clone()).as_ref() != Some(&clients) {
+            self.last = None;
+        }
+        let at = |index: u32| link(&|link| link.interface.index == index);
+        let present = clients.interface();
+        // A network manager removes addresses and routes when the carrier goes. A weaker clue would hide that.
+        if let Some((clue, index)) = self.last.filter(|last| present.is_none_or(|present| present.0 < last.0))
+            && (clue == Clue::Service || at(index).is_none_or(|link| !link.carrier))
+        {
+            return Grade::Down;
+        }
+        self.last = present;
+        let Some(Link { interface, carrier, .. }) = present.and_then(|(_, index)| at(index)) else {
             return Grade::Unknown;
         };
-        self.index = Some(interface.index);
         if !carrier {
             return Grade::Down;
         }
-        let router = route(&|route| route.index == self.index && route.gateway.is_some()).and_then(|it| it.gateway);
+        let router =
+            route(&|route| route.index == Some(interface.index) && route.gateway.is_some()).and_then(|it| it.gateway);
         let Some(claim) = router.and_then(|ip| Claim::new(&interface, ip).and_then(Claim::filtered).ok()) else {
             return Grade::Unknown;
         };

@@ -241,7 +241,8 @@ impl Services {
                 return Err(SelfFence::DiskFault(request.service));
             }
             Verb::Pin if request.node == Some(cx.me) => instance.call_off_stop(cx, effects),
-            Verb::Reset | Verb::Conflict | Verb::ResetAfterFault | Verb::Pin => {}
+            Verb::Conflict => instance.stop(None, cx, effects),
+            Verb::Reset | Verb::ResetAfterFault | Verb::Pin => {}
             _ => instance.requested(request, cx, effects),
         }
         Ok(())

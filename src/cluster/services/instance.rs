@@ -184,6 +184,14 @@ impl Instance {
         self.state.holds() && self.finding().is_none_or(|finding| finding.exclusive)
     }
 
+    /// Could what it holds have written to a data disk? So could a daemon on a raw device that was started by hand. One
+    /// that lacks its mount could not, and one beside an owner must not cost that owner anything.
+    fn may_have_written(&self) -> bool {
+        let holds_writer = self.probes.found().iter().any(|index| self.spec.resources[index].role == Role::Writer);
+        let is_alone = !self.has_swept && self.duty != Duty::StandBy;
+        self.is_owned() || (holds_writer && is_alone && self.finding().is_some_and(|it| it.in_order && it.confirmed))
+    }
+
     /// The report on this service. `node_obstacle`: why this node can neither run it nor probe it.
     pub fn report(&self, node_obstacle: Option<Obstacle>, now_ms: u64) -> ServiceReport {
         let failed = self.history.pause.map(|(failure, _)| failure).or(self.unfit).map(Obstacle::Failed);
@@ -228,7 +236,7 @@ impl Instance {
     }
 
     /// Begins to stop the resources: all of them, or for a restart those from `restart_from` on.
-    fn stop(&mut self, restart_from: Option<u8>, cx: &Context<'_>, effects: &mut dyn Effects) {
+    pub fn stop(&mut self, restart_from: Option<u8>, cx: &Context<'_>, effects: &mut dyn Effects) {
         self.restart_from = restart_from;
         if matches!(self.state, State::Found | State::Starting | State::Running) {
             if self.finding().is_some_and(|finding| finding.exclusive) {
@@ -279,7 +287,8 @@ impl Instance {
     /// may have gone only a moment ago. So the disks have to answer first, or to fail.
     pub fn unconfirmed_stop_ms(&self) -> Option<u64> {
         let has_stopped = self.state == State::Stopping && self.held.is_empty() && self.restart_from.is_none();
-        (has_stopped && self.is_owned() && self.spec.may_write() && !self.is_tainted()).then_some(self.stopped_ms)
+        (has_stopped && self.may_have_written() && self.spec.may_write() && !self.is_tainted())
+            .then_some(self.stopped_ms)
     }
 
     // ---- requests and duties ----------------------------------------------------------------------------------------
@@ -317,7 +326,7 @@ impl Instance {
     /// Advances the state by the result of the last operation, and by the duty.
     pub fn poll(&mut self, duty: Duty, node_obstacle: Option<Obstacle>, cx: &Context<'_>, effects: &mut dyn Effects) {
         self.duty = duty;
-        if cx.lost_disk(&self.spec).is_some() && (self.is_owned() || self.is_tainted()) {
+        if cx.lost_disk(&self.spec).is_some() && (self.may_have_written() || self.is_tainted()) {
             self.taint(cx, effects);
         }
         self.fault_ms.take_if(|fault_ms| cx.now_ms >= *fault_ms + self.spec.taint_ms(&cx.timing));
@@ -403,8 +412,8 @@ impl Instance {
                 (Operation::Start, self.spec.all().without(self.started).first().filter(|it| may_start && !waits(it)))
             }
             State::Running => {
-                let first = self.started.iter().min_by_key(|index| self.due_ms[*index]);
-                (Operation::Check, first.filter(is_due).filter(|_| !is_excused(Operation::Check, &self.spec, cx)))
+                let checked = self.started.iter().filter(|index| !is_excused(Operation::Check, *index, &self.spec, cx));
+                (Operation::Check, checked.min_by_key(|index| self.due_ms[*index]).filter(is_due))
             }
             State::Stopping | State::Stuck => (Operation::Stop, self.held.last().filter(is_due)),
         };
@@ -442,7 +451,7 @@ impl Instance {
 
     fn take_outcome(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) {
         let Some(in_flight) = &mut self.in_flight else { return };
-        in_flight.excused |= is_excused(in_flight.operation, &self.spec, cx);
+        in_flight.excused |= is_excused(in_flight.operation, in_flight.resource.into(), &self.spec, cx);
         // A cluster file system blocks its users until the view is active.
         in_flight.may_block |= !cx.may_start() && !self.spec.requirements().is_empty();
         let is_at_work = in_flight.outcome.is_none() && !in_flight.operation.only_reads();
@@ -558,8 +567,10 @@ impl Instance {
 }
 
 /// Is there an outage that makes this operation fail, and that may have hit all nodes alike?
-fn is_excused(operation: Operation, spec: &ServiceSpec, cx: &Context<'_>) -> bool {
+fn is_excused(operation: Operation, resource: usize, spec: &ServiceSpec, cx: &Context<'_>) -> bool {
     match operation {
+        // Rule S10: this check needs no disk, and a lost disk is a likely reason to unmount its file system.
+        Operation::Check if spec.requirements().contains(resource) => false,
         Operation::Check => cx.lost_disk(spec).is_some() || !cx.leased,
         Operation::Stop => !cx.quorate,
         Operation::Start => cx.lost_disk(spec).is_some(),

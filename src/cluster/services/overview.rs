@@ -186,7 +186,9 @@ impl Overview<'_> {
     /// Another service that would stay down if this node were reset.
     fn lost_by_reset(&self, service: usize, node: NodeId) -> Option<ServiceId> {
         let would_be_lost = |other: &usize| {
-            let works = self.report(*other, node).state == State::Running && !self.is_stranded(*other, node);
+            let ServiceReport { state, give_ups, .. } = self.report(*other, node);
+            let is_restarting = matches!(state, State::Starting | State::Stopping) && give_ups == 0;
+            let works = (state == State::Running || is_restarting) && !self.is_stranded(*other, node);
             self.directive(*other).flags.contains(Flags::FROZEN) || (works && !self.has_heir(*other, node))
         };
         self.others_on(service, node).find(would_be_lost).map(|other| self.specs[other].id)

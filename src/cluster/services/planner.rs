@@ -95,7 +95,11 @@ impl Planner {
             directives.amend(by, request);
         }
         // Rule S6: a view that cannot be activated would end all starts, also those of services that have their disks.
-        self.amended = (cx.may_amend && directives != cx.view.directives).then_some(directives);
+        // Only a conflict is worth that.
+        let may_amend = cx.may_amend || request.is_some_and(|(_, request)| request.verb == Verb::Conflict);
+        // A new view would forget the eviction, and put the services back that have left the node for it.
+        let waits_for_reset = reset.is_some() && request.is_none();
+        self.amended = (may_amend && !waits_for_reset && directives != cx.view.directives).then_some(directives);
         (orders != before.orders).then_some(Plan { number: before.number + 1, orders })
     }
 
@@ -181,13 +185,16 @@ fn decide(
     if !cx.may_amend && is_stopped_locally(service, overview) {
         return Order::Stop.into();
     }
-    let Some(holder) = owners.first().or(holders.first()) else { return place(service, evicting, overview).into() };
+    // Rule V5: without a new view, only the recorded owner could run it.
+    let bound_to = overview.directive(service).owner.filter(|_| !cx.may_amend);
+    let excluded = bound_to.map_or(evicting, |owner| cx.view.members.without(NodeSet::of(owner)));
+    let Some(holder) = owners.first().or(holders.first()) else { return place(service, excluded, overview).into() };
     let is_forced = |node: &NodeId| (report(*node).state, report(*node).on_stuck) == (State::Stuck, OnStuck::Reset);
     if let Some(node) = holders.intersection(cx.resettable).iter().find(is_forced) {
         return Decision { order: Order::Stop, request: Some((Verb::Reset, service, node)) };
     }
     if owners.count() > 1 {
-        return end_conflict(service, holder, overview, cx);
+        return end_conflict(service, holder, overview);
     }
     if let Some(order) = instead_of_adoption(service, holder, overview) {
         return order.into();
@@ -199,7 +206,8 @@ fn decide(
         return Decision { order: Order::Keep, request: Some((Verb::Pin, service, holder)) };
     }
     let has_old_config = |node| report(node).obstacle == Some(Obstacle::OldConfig);
-    let has_better_place = evicting.is_empty() && has_better_place(service, holder, overview);
+    let has_better_place = cx.may_amend && evicting.is_empty() && has_better_place(service, holder, overview);
+    let lasting_trouble = lasting_trouble && bound_to.is_none();
     let should_move = unwanted || lasting_trouble || has_better_place || evicting.contains(holder);
     if flags.contains(Flags::STOPPED) || (should_move && !tainted) {
         // Rule V7: on a tainted node a stop would gain nothing, since no other node could start the service.
@@ -220,11 +228,11 @@ fn is_stopped_locally(service: usize, overview: &Overview<'_>) -> bool {
 }
 
 /// Rule V4: several nodes have resources of which there must be one copy. `first` is one of them.
-fn end_conflict(service: usize, first: NodeId, overview: &Overview<'_>, cx: &Context<'_>) -> Decision {
-    let is_certain = |node: &NodeId| overview.report(service, *node).is_certain();
+fn end_conflict(service: usize, first: NodeId, overview: &Overview<'_>) -> Decision {
+    let is_certain = |node: &NodeId| overview.report(service, *node).finding.is_none_or(|it| it.confirmed);
     if overview.owners(service).iter().filter(is_certain).count() < 2 {
         Order::Keep.into()
-    } else if overview.directive(service).flags.contains(Flags::CONFLICT) || !cx.may_amend {
+    } else if overview.directive(service).flags.contains(Flags::CONFLICT) {
         Order::Stop.into()
     } else {
         // The view records the conflict first, or the next coordinator would start the service again.
@@ -299,10 +307,10 @@ fn due_stuck_reset(troubled: ServiceSet, overview: &Overview<'_>, cx: &Context<'
 }
 
 /// The order for a service that no member holds. This is the fail-over, and also the first start.
-fn place(service: usize, evicting: NodeSet, overview: &Overview<'_>) -> Order {
+fn place(service: usize, excluded: NodeSet, overview: &Overview<'_>) -> Order {
     let stopped = overview.directive(service).flags.contains(Flags::STOPPED);
     let free = !stopped && overview.unsure(service).is_empty();
-    let candidates = may_start(overview.view.members, overview.tainted(service)).without(evicting);
+    let candidates = may_start(overview.view.members, overview.tainted(service)).without(excluded);
     overview.best_among(service, candidates).filter(|_| free).map_or(Order::Keep, Order::Run)
 }
 

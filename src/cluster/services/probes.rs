@@ -20,6 +20,10 @@ pub(super) struct Probes {
     next: u8,
     /// The first failure of this round.
     failure: Option<Failure>,
+    /// A probe of this round has timed out.
+    has_timed_out: bool,
+    /// This round counts. An exclusive finding can stop the owner, so a probe that fails does not confirm it.
+    is_seen: bool,
     /// The resources whose last answer was that they are active.
     found: ResourceSet,
     /// Those of them of which a second copy would harm the data.
@@ -78,12 +82,16 @@ impl Probes {
         if before != (self.found.is_empty(), self.exclusive.is_empty()) {
             self.rounds = 0;
         }
-        self.next += 1;
-        // A start elsewhere may be waiting for this round, so it ends with its first timeout.
-        if outcome != Outcome::Failed(Fault::TimedOut) && usize::from(self.next) < spec.resources.len() {
+        self.has_timed_out |= outcome == Outcome::Failed(Fault::TimedOut);
+        self.is_seen |= outcome == Outcome::FoundExclusive || self.exclusive.is_empty();
+        // A start elsewhere may be waiting for this round. After a timeout it asks only what protects the data.
+        let mut rest = usize::from(resource) + 1..spec.resources.len();
+        if let Some(next) = rest.find(|index| !self.has_timed_out || spec.resources[*index].exclusive) {
+            self.next = next as u8;
             return None;
         }
-        self.rounds = self.rounds.saturating_add((!self.found.is_empty()).into());
+        self.rounds = self.rounds.saturating_add((self.is_seen && !self.found.is_empty()).into());
+        (self.has_timed_out, self.is_seen) = (false, false);
         (self.ended_ms, self.next) = (Some(now_ms), 0);
         Some(self.failure.take())
     }

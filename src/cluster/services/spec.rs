@@ -4,8 +4,8 @@ use heapless::Vec;
 
 use crate::base::limits::RESOURCES_MAX;
 use crate::base::{DiskSet, NodeId, ResourceSet, ServiceId, ServiceSet};
-use crate::config::Timing;
 use crate::config::service::{Kind, PREFERRED_MAX, Resource, Service};
+use crate::config::{Timing, defaults};
 
 /// A service. Fields without a comment of their own are described at [`Service`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -31,6 +31,8 @@ pub struct ServiceSpec {
 #[allow(missing_docs)]
 pub struct ResourceSpec {
     pub role: Role,
+    /// A probe may answer `Outcome::FoundExclusive`.
+    pub exclusive: bool,
     /// See `Kind::digest`.
     pub digest: u32,
     pub start_ms: u32,
@@ -53,18 +55,20 @@ pub enum Role {
 impl ServiceSpec {
     /// Extracts it from a checked configuration.
     pub fn of(service: &Service) -> ServiceSpec {
-        let resource = |Resource { ref kind, start_ms, stop_ms, check_ms, check_timeout_ms, .. }| ResourceSpec {
-            role: match kind {
-                Kind::Requires(_) => Role::Requirement,
-                _ if kind.is_endpoint() => Role::Endpoint,
-                _ => Role::Writer,
-            },
-            digest: kind.digest(),
-            start_ms,
-            stop_ms,
-            check_ms,
-            check_timeout_ms,
-        };
+        let resource =
+            |Resource { ref kind, start_ms, stop_ms, check_ms, check_timeout_ms, exclusive, .. }| ResourceSpec {
+                exclusive: exclusive.unwrap_or_else(|| defaults::exclusive(kind)) || matches!(kind, Kind::Lvm(_)),
+                role: match kind {
+                    Kind::Requires(_) => Role::Requirement,
+                    _ if kind.is_endpoint() => Role::Endpoint,
+                    _ => Role::Writer,
+                },
+                digest: kind.digest(),
+                start_ms,
+                stop_ms,
+                check_ms,
+                check_timeout_ms,
+            };
         ServiceSpec {
             id: service.id(),
             digest: service.digest(),

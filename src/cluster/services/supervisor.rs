@@ -113,9 +113,12 @@ impl Supervisor {
         for index in 0..self.instances.len() {
             let Instance { spec, gained, .. } = &self.instances[index];
             let is_in_the_way = |old: &Instance| gained.iter().any(|at| old.spec.may_have(&spec.resources[at]));
-            if !gained.is_empty() && !self.outdated(cx).any(is_in_the_way) {
-                self.instances[index].gained = ResourceSet::EMPTY;
+            let (has_gained, is_free) = (!gained.is_empty(), !self.outdated(cx).any(is_in_the_way));
+            if has_gained {
                 self.instances[index].inherit_taint(self.outdated_fault_ms);
+            }
+            if is_free {
+                self.instances[index].gained = ResourceSet::EMPTY;
             }
         }
     }

@@ -185,8 +185,15 @@ impl World {
     /// The service under this view. It prefers the last node, and after it was renamed the first.
     fn specs(&self, view: &View) -> [ServiceSpec; 1] {
         let check_ms = (!self.has_checks).into();
-        let resource =
-            ResourceSpec { role: Role::Writer, digest: 0, start_ms: 1, stop_ms: 1, check_ms, check_timeout_ms: 1 };
+        let resource = ResourceSpec {
+            role: Role::Writer,
+            exclusive: true,
+            digest: 0,
+            start_ms: 1,
+            stop_ms: 1,
+            check_ms,
+            check_timeout_ms: 1,
+        };
         let nodes = (0..self.machines.len()).map(id);
         [ServiceSpec {
             id: ServiceId(view.config.version as u16),

@@ -2,7 +2,7 @@
 
 use quorate::base::directives::{Flags, ServiceRequest, Verb};
 use quorate::base::service::Fault;
-use quorate::base::service::Operation::{Check, Start, Stop};
+use quorate::base::service::Operation::{Check, Probe, Start, Stop};
 use quorate::base::{DiskSet, ServiceId, ServiceSet};
 use quorate::cluster::BLIND_TIE_MS;
 use quorate::cluster::event::Grade;
@@ -61,6 +61,37 @@ pub(super) fn s2_mount_behind_a_stray_is_a_conflict() {
     world.start_by_hand(node(3), MOUNT);
     wait(&mut world, 35 * S);
     assert!(world.holders_of(MOUNT).is_empty() && flags(&world).contains(Flags::CONFLICT));
+}
+
+/// S2: a round of probes reaches the mounts, although an earlier probe hangs.
+pub(super) fn s2_mount_behind_a_hung_probe_is_a_conflict() {
+    let mut world = running(&[web(&[2, 3])]);
+    world.add_defect(Defect::Hangs(Probe), set(&[3]), GROUP, FOREVER);
+    world.start_by_hand(node(3), MOUNT);
+    wait(&mut world, 55 * S);
+    assert!(world.holders_of(MOUNT).is_empty() && flags(&world).contains(Flags::CONFLICT));
+}
+
+/// S2: a mount that was seen once stops nothing while its probe fails.
+pub(super) fn s2_failed_probe_confirms_no_conflict() {
+    let mut world = running(&[web(&[2, 3])]);
+    command(&mut world, Verb::Start, 0);
+    world.add_defect(Defect::SaysRunning, set(&[3]), MOUNT, 500 * MS);
+    wait(&mut world, 500 * MS);
+    world.add_defect(Defect::Fails(Probe), set(&[3]), MOUNT, 10 * S);
+    stays(&mut world, 40 * S);
+}
+
+/// S2, V7: a daemon without a mount may have written, so the service cannot be started elsewhere after a disk fault.
+pub(super) fn s2_lone_stray_is_tainted() {
+    let mut world = running(&[ServiceSpec { nodes: web(&[2, 3]).nodes, ..service_spec(WEB, DAEMON..ADDRESS + 1) }]);
+    command(&mut world, Verb::Stop, 0);
+    wait(&mut world, 5 * S);
+    world.start_by_hand(node(3), DAEMON);
+    wait(&mut world, 35 * S);
+    world.unplug_disk(node(3), 0, true);
+    wait(&mut world, 10 * S);
+    assert!(!world.request_service(node(1), request(Verb::Start, 2)));
 }
 
 /// S2: a daemon that began before its mount is not adopted when the owner dies, nor does a drained node keep one.
@@ -152,6 +183,25 @@ pub(super) fn s3_healthy_services_come_before_a_reset() {
     }
 }
 
+/// S3: a service that is restarted in place still counts as one that the reset would lose.
+pub(super) fn s3_restart_keeps_its_node_from_a_reset() {
+    let mut world = running(&[web(&[2, 3]), db(&[2])]);
+    wedge(&mut world);
+    expect_resets(&mut world, 0);
+    world.end_resource(DB_DAEMON);
+    expect_resets(&mut world, 0);
+}
+
+/// S3: a service with `outside` has left the node long before a slow one has.
+pub(super) fn s3_eviction_outlasts_a_change_of_owner() {
+    let third = ServiceSpec { outside: true, nodes: web(&[2, 3]).nodes, ..service_spec(ServiceId(9), 18..20) };
+    let mut world = running(&[web(&[2, 3]), db(&[2, 3]), third]);
+    world.add_defect(Defect::Slow, set(&[2]), DB_DAEMON, FOREVER);
+    wedge(&mut world);
+    expect_resets(&mut world, 1);
+    assert_eq!(times(&world, Stop, 18).len(), 1);
+}
+
 /// S4: a check that has timed out during a pause of all machines is repeated.
 pub(super) fn s4_pause_in_a_check_restarts_nothing() {
     let mut world = running(&[web(&[2, 3])]);
@@ -193,6 +243,20 @@ pub(super) fn s6_dead_disk_suspends_only_its_services() {
     assert_eq!((world.holders_of(GROUP), led_by(&world, node(1)).unwrap().id), (set(&[]), view));
     (1..=3).for_each(|id| world.unplug_disk(node(id), 1, false));
     reach(&mut world, "the stop is recorded", |world| flags(world).contains(Flags::STOPPED));
+}
+
+/// S6, V4: a conflict is recorded even by a view that cannot be activated.
+pub(super) fn s6_dead_disk_hides_no_conflict() {
+    let specs = [ServiceSpec { disks: DiskSet::of(0), ..web(&[2, 3]) }];
+    let mut world = running_in(Options { data_disks: 2, ..Options::calm(3, true) }, &specs);
+    (1..=3).for_each(|id| world.unplug_disk(node(id), 1, true));
+    wait(&mut world, 10 * S);
+    world.start_by_hand(node(3), MOUNT);
+    wait(&mut world, 35 * S);
+    assert!(world.holders_of(MOUNT).is_empty());
+    (1..=3).for_each(|id| world.unplug_disk(node(id), 1, false));
+    wait(&mut world, 20 * S);
+    assert!(world.holders_of(MOUNT).is_empty() && flags(&world).contains(Flags::CONFLICT));
 }
 
 /// Two nodes with the shipped timing, of which this one runs the service. Node 1 is the coordinator.
@@ -314,6 +378,18 @@ pub(super) fn s10_service_runs_only_with_its_required_mount() {
     world.add_defect(Defect::Hangs(Check), set(&[2]), BEHIND - 1, 60 * S);
     cut_all(&mut world, true);
     stays(&mut world, 70 * S);
+}
+
+/// S10: a lost disk suspends all checks but that of a required mount.
+pub(super) fn s10_required_mount_is_checked_without_a_disk() {
+    let spec = ServiceSpec { nodes: web(&[2]).nodes, ..service_spec(WEB, REQUIRED..BEHIND + 1) };
+    let mut world = booting(Options::calm(3, true), &[spec]);
+    reach(&mut world, "it runs", |world| !world.answering(BEHIND).is_empty());
+    (1..=3).for_each(|id| world.unplug_disk(node(id), 0, true));
+    wait(&mut world, 10 * S);
+    world.add_defect(Defect::NotMounted, set(&[2]), REQUIRED, FOREVER);
+    wait(&mut world, 12 * S);
+    assert!(stops_on(&world, 2).contains(&(BEHIND - 1)));
 }
 
 /// S10: services that prefer to be apart share the last node.

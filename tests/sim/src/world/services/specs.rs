@@ -43,6 +43,7 @@ pub fn service_spec(id: ServiceId, resources: Range<Resource>) -> ServiceSpec {
             _ if is_endpoint(resource) => Role::Endpoint,
             _ => Role::Writer,
         },
+        exclusive: is_mount(resource),
         digest: resource,
         start_ms: 10_000,
         stop_ms: 8_000,
