@@ -1,6 +1,6 @@
 //! An IP address that moves with its service. It has a lifetime, so the kernel removes it if nobody else can.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::{fs, io};
 
@@ -14,6 +14,9 @@ use crate::drv::net::rtnetlink::{self, Assigned, Interface, Route};
 /// Pauses between the announcements of a series. Frames get lost, and a neighbour may ignore one that closely follows
 /// the old owner's. The first pause is also the shortest time between any two.
 const PAUSES_MS: [u64; 4] = [100, 400, 1_000, 2_000];
+/// Pause between all later ones. An old owner that resumes from a pause answers the questions in its queue, and this
+/// node sees none of these answers.
+const REMINDER_MS: u64 = 10_000;
 /// The kernel may remove an address slightly before its lifetime ends.
 const EARLY_MS: u64 = 100;
 /// Index of `lo` in every network namespace.
@@ -143,7 +146,9 @@ impl<'a> Address<'a> {
 
     /// Puts `sourced` back with this source. A gateway needs the route to its network first.
     fn restore_routes(&self, source: IpAddr, cx: &Context<'_>) {
-        let with_gateway = |has| self.sourced.iter().filter(move |route| route.gateway.is_some() == has);
+        // Without a source, the route to the address's own network is of no use.
+        let is_useful = |route: &&Route| route.gateway.is_some() || !source.is_unspecified();
+        let with_gateway = |has| self.sourced.iter().filter(is_useful).filter(move |it| it.gateway.is_some() == has);
         for error in with_gateway(false).chain(with_gateway(true)).filter_map(|route| route.replace(source).err()) {
             self.cannot("restore a route of", error, cx);
         }
@@ -199,9 +204,8 @@ impl Endpoint for Address<'_> {
         let _held = self.held.take();
         self.note_routes(cx)?;
         self.remove(&|_| true, cx)?;
-        if let Some(own) = self.assigned(cx)?.iter().find(|own| self.is_beside(own)) {
-            self.restore_routes(own.ip, cx);
-        }
+        let any = if self.ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        self.restore_routes(self.assigned(cx)?.iter().find(|own| self.is_beside(own)).map_or(any, |own| own.ip), cx);
         // The kernel has the same answer for an address that is gone, and for one that the request does not match.
         match self.is_active(cx)? {
             true => Err(cx.fault(Fault::Busy, format_args!("cannot remove {}; delete it by hand", self.ip))),
@@ -230,6 +234,6 @@ impl Endpoint for Address<'_> {
 impl Held {
     /// The time of the next announcement.
     fn due_ms(&self) -> u64 {
-        PAUSES_MS.get(self.announced.saturating_sub(1)).map_or(u64::MAX, |pause_ms| self.announced_ms + pause_ms)
+        PAUSES_MS.get(self.announced.saturating_sub(1)).unwrap_or(&REMINDER_MS) + self.announced_ms
     }
 }

@@ -15,17 +15,35 @@ const LOCKS: [&str; 3] = ["/var/lib/dpkg/lock-frontend", "/var/lib/dpkg/lock", "
 /// A daemon stays down for at most this long. The package manager may be waiting for an answer.
 const WAIT_MS_MAX: u64 = 120_000;
 
-/// Only a write lock counts, which no user without rights can take.
+/// Beginnings of the names of programs that run a daemon, and come in another package than it does.
+const INTERPRETERS: [&str; 8] = ["bash", "dash", "java", "node", "perl", "php", "python", "ruby"];
+
+/// The names of the programs that hold one of the locks. Only a write lock counts, which takes root's rights.
+fn installers() -> impl Iterator<Item = String> {
+    let locks =
+        LOCKS.iter().filter_map(|path| fcntl_getlk(File::open(path).ok()?, &Flock::from(FlockType::ReadLock)).ok()?);
+    locks.map(|lock| lock.pid.and_then(|pid| fs::read_to_string(format!("/proc/{pid}/comm")).ok()).unwrap_or_default())
+}
+
 fn is_installing() -> bool {
-    let is_locked = |file| fcntl_getlk(file, &Flock::from(FlockType::ReadLock)).is_ok_and(|lock| lock.is_some());
-    LOCKS.iter().any(|path| File::open(path).is_ok_and(is_locked))
+    installers().next().is_some()
+}
+
+/// apt also holds the locks while it downloads or asks. Only the dpkg that it runs could have stopped a daemon.
+fn is_unpacking() -> bool {
+    installers().any(|name| !name.starts_with("apt") && !name.starts_with("unattended"))
+}
+
+fn is_packaged_daemon(path: &str) -> bool {
+    let name = path.rsplit('/').next().unwrap_or_default();
+    path.starts_with("/usr/") && Path::new(path).exists() && !INTERPRETERS.iter().any(|it| name.starts_with(it))
 }
 
 /// The fault of a check that finds its daemon stopped in good order.
 pub fn stopped(cx: &Context<'_>) -> Fault {
     let now_ms = clock::boottime_ms();
     match (is_installing(), cx.memory().upgrade_ms) {
-        (true, None) => {
+        (true, None) if is_unpacking() => {
             cx.remember(|memory| memory.upgrade_ms = Some(now_ms));
             Fault::Upgrading
         }
@@ -44,7 +62,7 @@ pub fn running(processes: &[Pid], cx: &Context<'_>) -> Result<(), Fault> {
     let daemon = processes.iter().max_by_key(resident_pages);
     let program = daemon.and_then(|pid| fs::read_link(format!("/proc/{pid}/exe")).ok()).unwrap_or_default();
     match program.to_str().and_then(|path| path.strip_suffix(" (deleted)")) {
-        Some(path) if path.starts_with("/usr/") && Path::new(path).exists() && !is_installing() => {
+        Some(path) if is_packaged_daemon(path) && !is_installing() => {
             Err(cx.fault(Fault::Upgraded, format_args!("{path} was replaced")))
         }
         _ => Ok(()),

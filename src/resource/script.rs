@@ -13,6 +13,8 @@ use crate::drv::os::clock;
 
 /// The share of a stop's time that a daemon gets to end after a successful `stop`, before it is signalled.
 const RETRY_PERCENT: u64 = 50;
+/// The most that it gets with `trust_stop`, where nothing tells it from a process that was left behind.
+const TRUSTED_GRACE_MS: u64 = 15_000;
 /// The agent reaps a daemon that has died within this time. Until then `kill -0` finds it.
 const REAPED_WITHIN_MS: u64 = 1_500;
 /// If a check is this late, as after `service freeze`, an empty cgroup no longer shows that the daemon has died.
@@ -71,11 +73,12 @@ impl Scripted<'_> {
         if let Some(cgroup) = cgroup {
             // Many scripts return before their daemon ends, and many daemons take a second signal for an order to
             // abort.
-            while stopped.is_ok()
-                && cgroup.is_populated(cx)?
-                && self.status_after(stopped, cx) == Status::Running
-                && cx.may_retry_until(RETRY_PERCENT)
-            {}
+            let grace_end_ms = cx.elapsed_ms() + TRUSTED_GRACE_MS;
+            let may_be_ending = || match cx.task.trust_stop {
+                true => cx.elapsed_ms() < grace_end_ms,
+                false => self.0.status(cx) == Status::Running,
+            };
+            while stopped.is_ok() && cgroup.is_populated(cx)? && may_be_ending() && cx.may_retry_until(RETRY_PERCENT) {}
             signalled = cgroup.end_processes(cx)?;
             cgroup.remove();
         }

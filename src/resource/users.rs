@@ -9,7 +9,7 @@ use rustix::process::{
 };
 
 use super::context::Context;
-use super::mount_point;
+use super::{device, mount_point};
 use crate::drv::mount::{self, MountTable};
 use crate::drv::sys;
 
@@ -43,7 +43,10 @@ impl Process {
     fn mount_of(&self, number: &str, directory: Option<&Path>) -> Option<String> {
         let mut found = None;
         let _ = MountTable::of(&self.1).ok()?.each(&mut |line| {
-            if line.number == number && directory.is_none_or(|path| line.is_on(path)) {
+            // The table shows a number of its own for btrfs.
+            let is_source = || device::number(Path::new(&line.source)).is_some_and(|it| it == number);
+            let is_device = line.number == number || (line.kind == "btrfs" && is_source());
+            if is_device && directory.is_none_or(|path| line.is_on(path)) {
                 found = Some(line.id.into());
             }
         });
