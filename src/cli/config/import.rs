@@ -479,6 +479,7 @@ impl<'a> Import<'a> {
         let mut seen: Vec<&str> = Vec::new();
         for element in self.named("clusterfs") {
             let (Some(device), Some(directory)) = (element.get("device"), element.get("mountpoint")) else { continue };
+            let directory = directory.trim_end_matches('/');
             if seen.contains(&directory) {
                 continue;
             }

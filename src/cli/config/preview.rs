@@ -1,11 +1,12 @@
 //! Predicts which services a new configuration starts, stops, restarts or moves.
 
 use std::path::Path;
+use std::process::Command;
 
 use crate::api::report::{Nodes, Services};
 use crate::config::Cluster;
 use crate::config::service::{Kind, Required, Service};
-use crate::resource::ocf;
+use crate::resource::{ocf, required};
 
 /// One sentence for each service that the change affects. `present` is their state now.
 pub fn preview(running: &Cluster, next: &Cluster, present: &Services) -> Vec<String> {
@@ -99,7 +100,7 @@ fn obstacle(old: &Service, new: &Service, present: &Services, nodes: &Nodes) -> 
     {
         return Some(format!("{} has a stray copy of it", node.name));
     }
-    let missing = gained().find_map(|kind| missing_file(&kind, new));
+    let missing = gained().find_map(|kind| missing_here(&kind, new));
     if let Some((node, path)) = listed().find(|node| node.local).zip(missing) {
         return Some(format!("{} has no {path}", node.name));
     }
@@ -114,16 +115,23 @@ fn obstacle(old: &Service, new: &Service, present: &Services, nodes: &Nodes) -> 
     Some(if reasons.is_empty() { "none of its nodes is a member".into() } else { reasons.join("; ") })
 }
 
-/// The script of a resource, if this machine lacks it, and no file system of the service could have it.
-fn missing_file(kind: &Kind, service: &Service) -> Option<String> {
+/// The script, unit or mount that a resource needs, if this machine lacks it, and no file system of the service could have it.
+fn missing_here(kind: &Kind, service: &Service) -> Option<String> {
     let path = match kind {
         Kind::Agent { agent, .. } => ocf::path(agent),
         Kind::Program(_) => kind.approval()?.into(),
+        Kind::Unit(name) | Kind::Requires(Required::Unit(name)) => {
+            let shown = Command::new("systemctl").args(["show", "--property=LoadState", "--", name]).output().ok()?;
+            return (shown.stdout == b"LoadState=not-found\n").then(|| name.to_string());
+        }
+        Kind::Requires(Required::Mount { directory, .. }) => {
+            return required::mounted(directory).ok()?.is_none().then(|| format!("file system on {directory}"));
+        }
         _ => return None,
     };
     let has_it = |kind| match kind {
         Kind::Mount { directory, .. } | Kind::Requires(Required::Mount { directory, .. }) => {
-            path.starts_with(&*directory)
+            Path::new(&path).starts_with(&*directory)
         }
         _ => false,
     };

@@ -16,8 +16,9 @@ const SERVICE_ORDER: [&str; 9] = ["lvm", "fs", "clusterfs", "netfs", "nfsexport"
 /// The order in which rgmanager starts the children of a file system.
 const FILE_SYSTEM_ORDER: [&str; 3] = ["fs", "clusterfs", "nfsexport"];
 
-/// rgmanager's waits were often a few seconds. Here a stop that takes longer than its limit may reset the node.
-const LIMITS_MS: (u32, u32) = (60_000, 3_600_000);
+/// rgmanager's waits were often a few seconds, and its timeouts were not enforced. Here a stop that takes longer than
+/// its limit may reset the node. No agent that the import uses advises more than the lower bound.
+const LIMITS_MS: (u32, u32) = (120_000, 3_600_000);
 /// rgmanager gave a script as long as it took.
 const SCRIPT_MS: u32 = 600_000;
 /// The interval at which it asked a script for its status.
@@ -54,11 +55,16 @@ fn is_kind(keys: &str, kind: &str) -> bool {
 
 /// One script in several services, each bound to its node, was rgmanager's way to run a daemon everywhere.
 fn withhold_shared_scripts(services: &mut [Service<'_>]) {
-    for index in 0..services.len() {
-        let is_shared = |keys: &String| services.iter().filter(|other| other.resources.contains(keys)).count() > 1;
-        if services[index].resources.iter().any(|keys| is_kind(keys, "program") && is_shared(keys)) {
-            let why = "another service has its script too; enable such a daemon on each node, without the cluster";
-            services[index].withheld = Some(why.into());
+    let wanted = services.iter().filter(|service| service.withheld.is_none());
+    let all: Vec<String> = wanted.flat_map(|service| service.resources.clone()).collect();
+    let is_shared = |keys: &String| is_kind(keys, "program") && all.iter().filter(|it| *it == keys).count() > 1;
+    for service in services.iter_mut().filter(|service| service.withheld.is_none()) {
+        if service.resources.iter().any(is_shared) {
+            let way_out = match service.resources.iter().any(|keys| is_kind(keys, "mount") || is_kind(keys, "lvm")) {
+                true => "give each service a script of its own",
+                false => "enable such a daemon on each node, without the cluster",
+            };
+            service.withheld = Some(format!("another service has its script too; {way_out}"));
         }
     }
 }
@@ -138,7 +144,7 @@ impl<'a> Import<'a> {
         let of_script = |ms| (defined.name == "script").then_some(ms);
         let limit = |names, wait| {
             let written = of(names, "timeout").chain(defined.time_ms(wait).filter(|ms| *ms > 0)).max();
-            written.map(|ms| ms.clamp(LIMITS_MS.0, LIMITS_MS.1)).or(of_script(SCRIPT_MS))
+            written.map(|ms| ms.clamp(LIMITS_MS.0, LIMITS_MS.1)).max(of_script(SCRIPT_MS))
         };
         let interval = of(&["status", "monitor"], "interval").min().map(|ms| ms.min(LIMITS_MS.1));
         let keys = [
@@ -160,6 +166,8 @@ impl<'a> Import<'a> {
                 self.left(action, "name", "a resource is only started, checked and stopped");
             } else if let Some(attribute) = ["timeout", "interval"].into_iter().find(is_unread) {
                 self.left(action, attribute, "every resource is checked, and has time limits; it got the default");
+            } else if action.time_ms("timeout") > Some(LIMITS_MS.1) {
+                self.left(action, "timeout", "it got the longest limit, which is one hour");
             }
         }
     }
@@ -213,10 +221,13 @@ impl<'a> Import<'a> {
             for child in self.children(parent).filter(|child| rank(child) == turn && child.name != "action") {
                 let defined = child.get("ref").map_or(Some(child), |name| self.definition(&child.name, name));
                 defined.filter(|it| it.name == "fs").into_iter().for_each(|it| self.note_file_system(it, service));
-                let is_known = |keys: &str| service.resources.iter().any(|it| it.starts_with(keys));
+                let is_known = |keys: &str, times: &str| match is_kind(keys, "lvm") || is_kind(keys, "requires") {
+                    true => service.resources.iter().any(|it| it.starts_with(keys)),
+                    false => service.resources.contains(&[keys, times].concat()),
+                };
                 match defined.and_then(|defined| Some((self.resource(defined, mounted)?, self.times(defined, child)))) {
                     // Several volumes of one group become one resource.
-                    Some((keys, _)) if keys.is_empty() || is_known(&keys) => {}
+                    Some((keys, times)) if keys.is_empty() || is_known(&keys, &times) => {}
                     Some((keys, times)) if is_kind(&keys, "requires") => service.resources.insert(0, keys + &times),
                     Some((keys, times)) => service.resources.push(keys + &times),
                     None => {
@@ -275,7 +286,7 @@ impl<'a> Import<'a> {
             "script" => {
                 self.note_once(
                     "As under rgmanager, a script is asked for its status only on the owner, and its stop is believed; \
-                     remove trust_stop where status exits with 3 after a stop. Without an action it got 10 minutes \
+                     remove trust_stop where status exits with 3 after a stop. It got at least 10 minutes \
                      for each operation.",
                 );
                 table("program", &[("program", Some(get("file")?))]) + "\ntrust_stop = true"
@@ -330,7 +341,8 @@ impl<'a> Import<'a> {
             "postgres-8" => {
                 let (file, options) = (file("/var/lib/pgsql/data/postgresql.conf"), get("postmaster_options"));
                 let named = options.and_then(|options| options.split_once("-D")?.1.split_ascii_whitespace().next());
-                let data = named.or_else(|| Some(file.rsplit_once('/')?.0));
+                let beside = file.rsplit_once('/').map(|it| it.0.replace("/etc/postgresql/", "/var/lib/postgresql/"));
+                let data = named.or(beside.as_deref());
                 // Debian has a directory for each version, and no pg_ctl in the PATH.
                 let version = file.strip_prefix("/etc/postgresql/").and_then(|rest| rest.split('/').next());
                 let pg_ctl = version.map(|version| format!("/usr/lib/postgresql/{version}/bin/pg_ctl"));
