@@ -108,7 +108,7 @@ pub(super) struct Instance {
     pub is_forgotten: bool,
     /// See `ServiceReport::was_well`.
     was_well: bool,
-    /// A stray copy was stopped beside the owner. What the script finds may be the daemon of another service.
+    /// A stray copy was stopped before. What the script finds may be the daemon of another service.
     has_swept: bool,
     /// When the last stop of a resource has succeeded.
     stopped_ms: u64,
@@ -378,7 +378,7 @@ impl Instance {
                 let end_ms = cx.now_ms + u64::from(self.history.pause_ms());
                 self.history.pause = self.history.pause.map(|(failure, _)| (failure, end_ms));
                 if !self.is_owned() {
-                    self.history.last = None;
+                    (self.history.last, self.has_swept) = (None, true);
                 }
                 self.probes = Probes::after_stop(cx.now_ms);
                 self.on_stuck = OnStuck::ResetOnce;
