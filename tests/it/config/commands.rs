@@ -657,3 +657,35 @@ fn check_warns_of_a_quorum_disk_without_heuristics() {
         assert_eq!((code, err.contains("without a heuristic")), (Some(0), warns), "{err}");
     }
 }
+
+/// Each row: the inside of <rm>, and what the file or the notes must then say.
+#[test]
+fn an_import_loses_nothing_in_silence() {
+    let service = |name: &str, inside: &str| format!("<service name='{name}'>{inside}</service>");
+    let (script, timed) =
+        ("<script file='/bin/s'/>", "<action name='stop' timeout='20m'/><action name='status' interval='2m'/>");
+    let rows: [(String, &[&str]); 9] = [
+        (service("a", "<ip address='10.0.0.9' monitor_link='0'/>"), &["monitor_link = false"]),
+        (service("a", "<fs device='/dev/vg/lv' mountpoint='/m' options='usrquota'/>"), &["logical volume", "quotaon"]),
+        (
+            service("a b", &format!("<script file='/bin/s'>{timed}</script>")),
+            &["Renamed to a-b", "start_ms = 600000", "stop_ms = 1200000", "check_ms = 120000"],
+        ),
+        (service("a", "<script file='/bin/s'><action name='stop' timeout='2h'/></script>"), &["one hour"]),
+        (service("a", "<mysql shutdown_wait='5'/>"), &["stop_ms = 120000"]),
+        (service("a", script) + &service("b", script), &["enable such a daemon on each node"]),
+        (service("a", script) + &service("b' autostart='0", script), &["\nname = \"a\""]),
+        (service("a", &format!("<clusterfs device='/dev/sdb' mountpoint='/g/'/>{script}")), &["\nkind = \"requires\""]),
+        (
+            service("a", "<postgres-8 config_file='/etc/postgresql/15/main/postgresql.conf'/>"),
+            &["pgdata=/var/lib/postgresql/15/main"],
+        ),
+    ];
+    let nodes = "<clusternodes><clusternode name='10.0.0.1'/></clusternodes>";
+    for ((rm, wanted), agent) in rows.into_iter().zip(["fence_scsi", "fence_mpath"].iter().cycle()) {
+        let conf = format!("<cluster name='c'>{nodes}{}<rm>{rm}</rm></cluster>", DISK.replace("fence_scsi", agent));
+        let imported = import(conf, &Given { keys: Some(LAB_KEYS), ..Given::default() }).unwrap();
+        let all = reported(&imported) + &imported.toml;
+        assert!(imported.refused.is_none() && wanted.iter().all(|text| all.contains(text)), "{rm}: {all}");
+    }
+}

@@ -402,3 +402,24 @@ fn a_volume_group_is_taken_over_before_it_is_activated() {
         rig.expect(Check, Failed(NotRunning));
     });
 }
+
+/// With FUSE any user chooses that text.
+#[test]
+fn the_name_of_the_device_as_the_source_of_another_mount_is_no_finding() {
+    isolated(|| {
+        let (rig, disk) = formatted("");
+        sh(&format!("mkdir /run/home; mount -t tmpfs {} /run/home", disk.path));
+        rig.expect(Probe, Done);
+    });
+}
+
+#[test]
+fn a_users_namespace_does_not_keep_a_mount() {
+    isolated(|| {
+        let (mut rig, _disk) = formatted("");
+        rig.expect(Start, Done);
+        let _user = Background::sleep("exec setpriv --reuid 65534 --regid 65534 --clear-groups unshare -Urm sleep 999");
+        rig.limit_ms = 30_000;
+        assert!(rig.expect(Stop, Done).contains("(sleep) of user 65534"));
+    });
+}
