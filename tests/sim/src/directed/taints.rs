@@ -352,6 +352,8 @@ pub(super) fn v7_services_are_not_held_up_by_two_taints() {
     reconfigure(&mut world, |settings| {
         for spec in &mut settings.services {
             spec.resources.remove(0);
+            // The same file system under another name.
+            spec.resources[0].digest += 100;
             spec.resources_digest += 1;
         }
     });

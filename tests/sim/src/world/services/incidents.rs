@@ -99,6 +99,7 @@ impl World {
         if !self.has_incidents() {
             return;
         }
+        self.forget_stuck_definitions();
         let rng = &mut self.services.rng;
         self.queue.push(self.now + rng.between(1, 2 * self.services.incident_every), Due::Incident);
         let [node, other] = [(); 2].map(|()| node_id(rng.below(self.machines.len() as u64) as usize));
@@ -138,6 +139,28 @@ impl World {
             }
             Incident::Shutdown => {}
             Incident::Request(verb) => self.type_request(node, verb, service, other),
+        }
+    }
+
+    fn has_forgetful_operator(&self) -> bool {
+        self.has_incidents() && self.services.incidents.iter().any(|it| matches!(it, Incident::Request(Verb::Forget)))
+    }
+
+    /// An operator often changes a service because its script is broken.
+    pub(super) fn break_changed_script(&mut self, resource: Resource) {
+        if self.has_forgetful_operator() && self.services.incidents.iter().any(|it| matches!(it, Incident::Wedge)) {
+            self.add_defect(Defect::Fails(Operation::Stop), self.settings.nodes, resource & !3 | 2, 30 * S);
+        }
+    }
+
+    /// A request at a random time would hardly ever meet such a service.
+    fn forget_stuck_definitions(&mut self) {
+        for service in (1..=8).map(ServiceId) {
+            let request = ServiceRequest { verb: Verb::Forget, service, node: None, force: false };
+            let is_stuck = self.machines[0].node.as_ref().is_some_and(|core| core.may_request(request).is_ok());
+            if is_stuck && self.has_forgetful_operator() && self.request_service(node_id(0), request) {
+                self.count_service("`forget`");
+            }
         }
     }
 

@@ -129,6 +129,7 @@ impl World {
         let free_block = (0..u32::MAX).find(|block| specs.iter().all(|spec| block_of(spec) != *block));
         let (free_id, free_block) = free_id.zip(free_block).expect("few are in use");
         let [one, other] = [(); 2].map(|()| rng.below(specs.len() as u64) as usize);
+        let changed = specs.get(one).map(|spec| spec.resources_digest);
         match if specs.is_empty() { 0 } else { rng.below(8) } {
             0 if specs.len() < SERVICES_MAX => specs.extend([draw_spec(rng, free_id, free_block, options)]),
             1 => _ = specs.remove(one),
@@ -139,6 +140,7 @@ impl World {
             _ => return,
         }
         draw_rivals(rng, specs);
+        changed.into_iter().for_each(|resource| self.break_changed_script(resource));
         self.count_service("configurations");
         self.log_services(specs);
     }
