@@ -58,7 +58,9 @@ impl Endpoint for Port {
 
     fn hold(&mut self, _: u64, cx: &Context<'_>) -> Result<(), Fault> {
         if self.listener.is_none() {
-            let listener = reserve(self.number).and_then(|socket| net::listen(&socket, BACKLOG).map(|()| socket));
+            // Without SO_REUSEADDR its closed connections would keep the port from other programs for a minute.
+            let listen = |it| net::listen(&it, BACKLOG).and(sockopt::set_socket_reuseaddr(&it, true)).map(|()| it);
+            let listener = reserve(self.number).and_then(listen);
             self.listener = Some(listener.map_err(|errno| self.refused(errno, cx))?);
         }
         Ok(())

@@ -80,7 +80,9 @@ impl Apply {
                 Changes::between(&running, cluster).print();
                 let present = if running.services.is_empty() { Services::default() } else { agent.report()? };
                 preview(&running, cluster, &present).iter().for_each(print_text);
-                self.refuse_losses(&losses(&running, cluster, &present, &agent.report()?))?;
+                if !running.services.is_empty() {
+                    self.refuse_losses(&losses(&running, cluster, &present, &agent.report()?))?;
+                }
                 services.extend(affected(&running, cluster, &present).map(|(name, _)| name));
                 lines = approvals(&running, cluster);
                 warn_of_removed(&running, cluster);

@@ -115,7 +115,7 @@ fn obstacle(old: &Service, new: &Service, present: &Services, nodes: &Nodes) -> 
     Some(if reasons.is_empty() { "none of its nodes is a member".into() } else { reasons.join("; ") })
 }
 
-/// The script, unit or mount that a resource needs, if this machine lacks it, and no file system of the service could have it.
+/// The script, unit or mount that a resource needs, if this machine lacks it, and no mount of the service has it.
 fn missing_here(kind: &Kind, service: &Service) -> Option<String> {
     let path = match kind {
         Kind::Agent { agent, .. } => ocf::path(agent),
