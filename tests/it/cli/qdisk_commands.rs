@@ -254,7 +254,7 @@ fn unknown_data_is_reported_also_without_a_question() {
 fn unsuitable_disks_are_refused() {
     let small = Disk::new("small", 258 * 1024 - 512);
     let error = format(&small.wanted(512), |_| true).unwrap_err();
-    assert!(matches!(error, FormatError::Unfit(_, BlockError::TooSmall { need: 132_096, .. })), "{error}");
+    assert!(matches!(error, FormatError::Unfit(_, BlockError::TooSmall { need: 264_192, .. })), "{error}");
     let fits = Disk::new("fits", 258 * 1024);
     assert!(format(&fits.wanted(4096), |_| true).is_err());
     assert!(format(&fits.wanted(512), |_| true).is_ok());

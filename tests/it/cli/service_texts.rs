@@ -70,7 +70,11 @@ impl World {
     fn new() -> World {
         let text = std::fs::read_to_string("configs/five-node.toml").unwrap() + WEB;
         let cluster = Cluster { services: schema::text::cluster(&text).unwrap().services, ..scene::cluster() };
-        let services = [ServiceReport { state: State::Stopped, ..ServiceReport::default() }; _];
+        let services = [ServiceReport {
+            state: State::Stopped,
+            record: quorate::base::service::Record::HasRun,
+            ..ServiceReport::default()
+        }; _];
         let report = ServicesReport {
             view: scene::view_id(),
             version: 1,

@@ -24,7 +24,7 @@ fn hex(bytes: &[u8]) -> String {
 fn fresh(n: usize) -> Vec<String> {
     let output = format!(
         "name n{n}\nkernel 6.1\nquorate {VERSION}\npackaged\nwatchdog softdog\nmac 52:54:00:00:00:0{n}\n\
-         address 10.0.0.{n}/24 eth0 52:54:00:00:00:0{n} static\n\
+         address 10.0.0.{n}/24 eth0 52:54:00:00:00:0{n} static\ngateway 10.0.0.254\n\
          disk sda naa.{n}\nbusy sda /\nvolume sda 9000000000 partitions\ndisk sdb naa.b\nvolume sdb 8000000000 blank"
     );
     output.lines().map(String::from).collect()

@@ -382,7 +382,7 @@ fn surplus_services_are_reported_in_one_line() {
     assert_eq!((cluster.nodes.len(), cluster.data.len(), cluster.mounts.len()), (3, 1, 1));
     assert_eq!(cluster.services.iter().count(), 32);
     assert!(
-        reported.contains("service name=\"s32\" (line 179, and 1968 more), because a cluster has at most 32"),
+        reported.contains("service name=\"s32\" (line 195, and 1968 more), because a cluster has at most 32"),
         "{reported}"
     );
     // This needs more memory than the agent has.
@@ -654,7 +654,7 @@ fn check_warns_of_a_quorum_disk_without_heuristics() {
             text += &format!("[[node]]\nid = {id}\nname = 'n{id}'\naddresses = ['{network}.0.0.{id}']\n");
         }
         let (code, _, err) = quorate(&["check", &write(&dir, "c.toml", &text, 0o600)]);
-        assert_eq!((code, err.contains("without a heuristic")), (Some(0), warns), "{err}");
+        assert_eq!((code, err.contains("Without a heuristic")), (Some(0), warns), "{err}");
     }
 }
 

@@ -111,7 +111,7 @@ fn the_most_services_pass_every_command() {
     let long = "k".repeat(56);
     for (text, why) in [
         (file(3, &most_services(3, 60, 5000)), "the services take more than 28672 bytes"),
-        (file(NODES_MAX, &most_services(16, 42, 5000)) + &probes, "has more than 32768 bytes"),
+        (file(NODES_MAX, &most_services(16, 51, 5000)) + &probes, "has more than 32768 bytes"),
         (format!("{long} = [{}]", "'abcde',".repeat(8100)), "more than 6144 values"),
         (format!("{}a = 1", "abcdefg.".repeat(8100)), "such a long name"),
         ((0..2700).map(|n| format!("[[t{n:018}]]\n")).collect(), "unknown name"),

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use quorate::base::service::Fault::{Busy, Damaged, Errno, Exit, Misconfigured, NoDevice, NotFenced, NotRunning};
 use quorate::base::service::Operation::{Check, Probe, Start, Stop};
-use quorate::base::service::Outcome::{Done, Failed, Found};
+use quorate::base::service::Outcome::{Done, Failed, Found, FoundExclusive};
 use quorate::config::service::Kind;
 
 use super::rig::{Background, Rig, exists, isolated, read, script, sh, text};
@@ -382,7 +382,7 @@ fn a_volume_group_is_taken_over_before_it_is_activated() {
         rig.expect(Start, Failed(NotFenced));
         sh("mount -t tmpfs none /sys/block; mount --bind /sys/block /sys/class/block");
         rig.task.data.push(text(&disk.path)).unwrap();
-        for (operation, want) in [(Probe, Done), (Stop, Done), (Start, Done), (Check, Done), (Probe, Found)] {
+        for (operation, want) in [(Probe, Done), (Stop, Done), (Start, Done), (Check, Done), (Probe, FoundExclusive)] {
             rig.expect(operation, want);
         }
         let calls = read("/run/calls");

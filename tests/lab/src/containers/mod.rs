@@ -326,7 +326,8 @@ fn start_switch(run: &RunDir) -> Result<Process> {
     let bridges: String =
         (0..BRIDGES).map(|n| format!("ip link add bridge{n} address 02:00:00:00:01:0{n} up type bridge; ")).collect();
     let script = format!(
-        "{bridges}echo 1 >/proc/sys/net/ipv4/conf/all/arp_ignore; ip address add {CLIENT} dev bridge0; echo ready; exec sleep infinity"
+        "{bridges}echo 1 >/proc/sys/net/ipv4/conf/all/arp_ignore; ip address add {CLIENT} dev bridge0; \
+         echo ready; exec sleep infinity"
     );
     let mut switch = Process::start("switch", Command::new("unshare").args(["--net", "sh", "-ec", &script]), &log)?;
     wait::until("the switch", ANSWER_WITHIN, || {

@@ -28,7 +28,7 @@ fn stops_on(world: &World, id: u8) -> Vec<Resource> {
     stops.map(|call| call.resource).collect()
 }
 
-/// S2: only the stray is stopped, and only once. It does not keep the owner from a restart, nor the service from a move.
+/// S2: only the stray is stopped, and only once. It prevents neither a restart nor a move.
 pub(super) fn s2_stray_is_stopped_once_and_the_owner_never() {
     let mut world = running(&[web(&[2, 3])]);
     world.add_defect(Defect::SaysRunning, set(&[3]), DAEMON, FOREVER);

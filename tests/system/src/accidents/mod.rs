@@ -1,5 +1,5 @@
-//! Everyday accidents of two containers with real daemons, under quorate and under Pacemaker. Each case has a cluster of
-//! its own, and several run at a time.
+//! Everyday accidents of two containers with real daemons, under quorate and under Pacemaker. Each case has a cluster
+//! of its own, and several run at a time.
 //!
 //! A case begins with `== TITLE | MANAGERS | N resets`. It passes if quorate resets no more nodes than that or than
 //! Pacemaker, and serves the client at its end. Its lines are:
@@ -48,7 +48,8 @@ pub fn two_nodes() -> Result<()> {
             let managers = if router.is_empty() && !lines.contains("storage") { "both" } else { "quorate" };
             cases += &format!(
                 "\n== {with}: {title} | {managers} | {resets} resets\n{router}\n\
-                 21# lab define {heuristic} service:web:{owner} address unit:apache2\nclient 80\nwatch 11\n{lines}\nwatch 12"
+                 21# lab define {heuristic} service:web:{owner} address unit:apache2\n\
+                 client 80\nwatch 11\n{lines}\nwatch 12"
             );
         };
         add("standby's cable", 1, format!("{standby}: cut"));

@@ -43,7 +43,7 @@ impl Reasons {
         self.by_service.insert(service.0, self.view);
     }
 
-    /// A start, a check or a stop has failed. `lasts`: the node lacks something, and may lose the service for that later.
+    /// A start, a check or a stop has failed. `lasts`: the node lacks something, and may lose the service later.
     pub fn failed(&mut self, service: ServiceId, lasts: bool) {
         self.was_unfit |= lasts;
         self.note(service);

@@ -50,6 +50,7 @@ export const RESOURCES = {
     program: [["program", "Program", NEEDED, "Works like an init script."],
         ["arguments", "Arguments", LINES, "One per line."]],
     port: [["port", "TCP port", { ...NEEDED, read: Number }]],
+    requires: [["directory", "Mount point that the node must have", TEXT], ["unit", "Or a unit", TEXT]],
 };
 
 /** The `element` with these fields, and `write`, which puts what the user has changed into a table. */
