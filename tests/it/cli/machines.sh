@@ -28,6 +28,9 @@ for n in 1 2 3; do
 	ip link add port$n up master switch type veth peer eth0 netns n$n
 	ip -n n$n address add 10.0.0.$n/24 dev eth0
 	ip -n n$n link set eth0 up
+	# A router that ignores pings.
+	ip -n n$n route add default via 10.0.0.254
+	ip -n n$n neighbour add 10.0.0.254 lladdr 02:00:00:00:00:fe dev eth0
 	mkdir -p n$n/quorate n$n-card/device
 	ip netns exec n$n cat /sys/class/net/eth0/address >n$n-card/address
 	cp -a /etc/alternatives /etc/ld.so.cache /etc/mke2fs.conf n$n

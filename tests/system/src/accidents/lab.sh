@@ -18,7 +18,8 @@ use_pacemaker() {
 power_switch() {
 	eval "$(grep -E '^(action|nodename)=')"
 	case $action in
-	metadata) echo '<resource-agent name="fence_lab"><parameters/><actions><action name="reboot"/></actions></resource-agent>' ;;
+	metadata) echo '<resource-agent name="fence_lab"><parameters/>' \
+		'<actions><action name="reboot"/></actions></resource-agent>' ;;
 	reboot | off)
 		: >"/disks/reset-$nodename"
 		while [ -e "/disks/reset-$nodename" ]; do sleep 0.1; done
@@ -50,7 +51,8 @@ define_quorate() {
 	sed "s/^version.*/version = $(($(wc -l </etc/quorate/versions) + 1))/" /disks/cluster.toml >/root/cluster.toml
 	for word; do toml "$word" $(echo "$word" | tr : ' '); done >>/root/cluster.toml
 	chmod 600 /root/cluster.toml
-	sed -nE 's/^directory/mount/; s/^(mount|unit|agent|program) = .(.*).$/\1 \2/p' /root/cluster.toml >/etc/quorate/allowed
+	sed -nE 's/^directory/mount/; s/^(mount|unit|agent|program) = .(.*).$/\1 \2/p' /root/cluster.toml \
+		>/etc/quorate/allowed
 	quorate config compile /root/cluster.toml -o /etc/quorate/config
 	[ "$(hostname)" = node2 ] || quorate config apply /root/cluster.toml --yes --timeout 100
 }
@@ -142,7 +144,8 @@ says() {
 # Imports a service with an address, a file system on $1 and the daemon $2, and defines it.
 import() {
 	echo "<cluster name='lab'><clusternodes><clusternode name='10.0.0.1'/></clusternodes><rm><service name='s'>
-		<fs name='f' device='/dev/shared' mountpoint='$1'/><ip address='10.0.0.50'/>$2</service></rm></cluster>" >/root/conf
+		<fs name='f' device='/dev/shared' mountpoint='$1'/><ip address='10.0.0.50'/>$2
+		</service></rm></cluster>" >/root/conf
 	quorate config import /root/conf | sed -n '/^..service.resource/,$p' >/root/imported
 	define service:s @/root/imported
 }
