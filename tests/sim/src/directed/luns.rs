@@ -205,9 +205,9 @@ pub(super) fn u2_early_keys_are_registered_in_turn() {
 /// F68: the reservations of eight disks alternate between two nodes, and both come back with new sessions. A third
 /// node stays off, and its key is the first or the last on each disk.
 pub(super) fn f68_mixed_holders_cost_one_change_of_coordinator() {
-    for (nodes, back) in [(2, [1, 2]), (3, [2, 3]), (3, [1, 2])] {
+    for (seed, (nodes, back)) in (1..=18).zip([(2, [1, 2]), (3, [2, 3]), (3, [1, 2])].into_iter().cycle()) {
         let trace = std::env::var_os("SIM_TRACE").is_some();
-        let options = Options::calm(nodes, nodes > 2).on(Personality::Lio);
+        let options = Options { seed, ..Options::calm(nodes, nodes > 2).on(Personality::Lio) };
         let (mut world, all) = (World::new(Options { data_disks: 8, trace, ..options }), (1..=nodes).map(node));
         reach(&mut world, "all are members", |world| world.all_in(all.clone().collect()));
         for disk in 0..8 {

@@ -293,6 +293,7 @@ macro_rules! each_directed_scenario {
             e5_accidents_reset_no_node,
             e6_bouncing_disk_path_evicts_no_node,
             e7_switch_that_returns_port_by_port_resets_no_node,
+            e7_pair_without_its_router_evicts_nobody,
             o6_highest_plausible_key_excludes_no_node,
             t2_operator_gives_up_own_lost_slot,
             e8_silence_of_one_suspect_time_resets_no_node,

@@ -211,6 +211,15 @@ pub(super) fn s4_pause_in_a_check_restarts_nothing() {
     wait(&mut world, 30 * S);
     (1..=3).for_each(|id| world.resume(node(id)));
     stays(&mut world, 30 * S);
+    // This pause is too short to end the lease, which would excuse the check as well.
+    let mut world = pair("ping", 2);
+    let checks = times(&world, Check, DAEMON).len();
+    world.add_defect(Defect::Hangs(Check), set(&[2]), DAEMON, 3 * S);
+    reach(&mut world, "a check has begun", |world| times(world, Check, DAEMON).len() > checks);
+    world.pause(node(2), true);
+    wait(&mut world, S);
+    world.resume(node(2));
+    stays(&mut world, 30 * S);
 }
 
 /// S4: a long repair runs once, although the preferred node returns meanwhile. `stop` ends it.
@@ -348,7 +357,8 @@ pub(super) fn s8_stuck_definition_blocks_only_what_it_may_hold() {
 /// S8: an address of a stuck definition waits, through any number of configurations.
 pub(super) fn s8_address_of_a_stuck_definition_waits() {
     let mut world = running(&[web(&[2])]);
-    world.add_defect(Defect::Fails(Stop), set(&[2]), ADDRESS, FOREVER);
+    // A probe would find the address, too.
+    [Probe, Stop].into_iter().for_each(|it| world.add_defect(Defect::Fails(it), set(&[2]), ADDRESS, FOREVER));
     for end in [ADDRESS + 1, ADDRESS + 2] {
         let spec = ServiceSpec { nodes: web(&[3]).nodes, ..service_spec(ServiceId(9), ADDRESS..end) };
         reconfigure(&mut world, |settings| settings.services[0] = spec);

@@ -340,3 +340,23 @@ pub(super) fn e14_candidate_waits_for_returning_nodes() {
         check_recovery(world);
     }
 }
+
+/// Two of three nodes still hear each other, so there is no tie. Either their pings are unanswered while their score
+/// stands, or they reach the router again some seconds before the third node does.
+pub(super) fn e7_pair_without_its_router_evicts_nobody() {
+    for score_stands in [true, false] {
+        let (mut world, all) = (World::new(behind_a_switch(3)), set(&[1, 2, 3]));
+        reach(&mut world, "all are members", |world| world.all_in(all));
+        world.run_to(world.now() + 10 * S);
+        world.cut(&[node(3)], &[node(1), node(2)], true);
+        if score_stands {
+            all.iter().for_each(|id| world.set_cable(id, quorate::cluster::event::Grade::Silent));
+        } else {
+            all.iter().for_each(|id| world.fail_heuristics(id));
+            world.run_to(world.now() + 30 * S);
+            (1..=2).for_each(|id| world.restore_heuristics(node(id)));
+        }
+        world.run_to(world.now() + 12 * S);
+        assert!(world.counters.self_fences.is_empty(), "with a score that stands: {score_stands}");
+    }
+}

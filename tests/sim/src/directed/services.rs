@@ -226,6 +226,7 @@ pub(super) fn v3_drain_resets_no_node() {
     world.add_defect(Defect::Hangs(Stop), set(&[2]), MOUNT, FOREVER);
     command(&mut world, Verb::Drain, 2);
     expect_resets(&mut world, 0);
+    world.add_defect(Defect::Fails(Start), set(&[2]), MOUNT, FOREVER);
     command(&mut world, Verb::Undrain, 2);
     expect_resets(&mut world, 0);
 }
@@ -463,6 +464,10 @@ pub(super) fn v3_changed_service_resets_only_with_force() {
 
 /// V3: a move that a new `apart_from` causes is the operator's, too.
 pub(super) fn v3_new_rival_resets_no_node() {
+    let mut world = running(&[db(&[2, 1]), web(&[2, 3])]);
+    [Start, Stop].into_iter().for_each(|it| world.add_defect(Defect::Fails(it), set(&[2]), MOUNT, FOREVER));
+    reconfigure(&mut world, |settings| settings.services[1].apart_from.set(0, true));
+    expect_resets(&mut world, 0);
     let mut world = running(&[db(&[2]), web(&[2, 3])]);
     world.add_defect(Defect::Hangs(Stop), set(&[2]), MOUNT, FOREVER);
     reconfigure(&mut world, |settings| settings.services[1].apart_from.set(0, true));

@@ -28,6 +28,13 @@ pub(super) fn place_no_failback_after_a_failure() {
     world.end_resource(DAEMON);
     arrives(&mut world, 3);
     stays(&mut world, 30 * S);
+    // Now both have given it up once.
+    world.add_defect(Defect::NoLink, set(&[2]), ADDRESS, 45 * S);
+    wait(&mut world, 32 * S);
+    world.end_resource(DAEMON);
+    wait(&mut world, 12 * S);
+    assert_eq!(world.answering(ADDRESS), set(&[3]));
+    stays(&mut world, 45 * S);
 }
 
 /// A move holds against `failback` and through new views, until the service ends on that node.

@@ -245,15 +245,15 @@ pub(super) fn w12_heartbeats_extend_the_lease() {
 /// W13: a read of the qdisk that shows no announcement returns almost five seconds later. It is evidence only for the
 /// time at which its cycle began.
 pub(super) fn w13_slow_read_renews_from_its_start() {
-    for phase in 0..5 {
+    for phase in 0..40 {
         let (mut world, order) = all_watched(3);
         let (victim, others) = (order[2], &order[..2]);
-        world.run_to(world.now() + S + phase * 500 * MS);
+        world.run_to(world.now() + S + phase % 5 * 500 * MS);
         world.pause_before(victim, |action| matches!(action, Action::QdiskRead { .. }));
         reach(&mut world, "about to read", |world| world.is_paused(victim));
         world.resume(victim);
         // The read has been issued and is in flight.
-        world.run_to(world.now() + 3 * MS);
+        world.run_to(world.now() + (1 + phase / 5) * MS / 2);
         let until = world.now() + 4_900 * MS;
         world.cut(&[victim], others, true);
         world.hang_qdisk(victim, until);
@@ -356,6 +356,10 @@ pub(super) fn h5_confirmation_excludes_later_incarnations() {
 /// Operator request: the promises in a node's damaged slot are lost, and an operator allows the slot to be replaced.
 /// The node is running, and the operator has not confirmed that its machine is off.
 pub(super) fn h6_replaced_slot_confirms_no_fence() {
+    (1..=3).map(node).for_each(replace_slot_on);
+}
+
+fn replace_slot_on(asked: NodeId) {
     let all: NodeSet = (1..=5).map(node).collect();
     let (mut world, _) = all_watched(5);
     all.iter().for_each(|node| world.power_off(node));
@@ -365,7 +369,7 @@ pub(super) fn h6_replaced_slot_confirms_no_fence() {
     on.iter().for_each(|node| world.power_on(node, 0));
     world.run_to(world.now() + 20 * S);
     assert!(!world.all_in(on), "a view was activated although node 4's promises are unknown");
-    world.confirm_off(node(1), node(4));
+    world.confirm_off(asked, node(4));
     reach(&mut world, "four of five are members", |world| world.all_in(on));
     world.run_to(world.now() + 5 * S);
     isolate(&mut world, node(4), &[node(1), node(2), node(3)]);
