@@ -214,7 +214,7 @@ pub(super) fn s4_pause_in_a_check_restarts_nothing() {
     // This pause is too short to end the lease, which would excuse the check as well.
     let mut world = pair("ping", 2);
     let checks = times(&world, Check, DAEMON).len();
-    world.add_defect(Defect::Hangs(Check), set(&[2]), DAEMON, 3 * S);
+    world.add_defect(Defect::Hangs(Check), set(&[2]), DAEMON, 10 * S);
     reach(&mut world, "a check has begun", |world| times(world, Check, DAEMON).len() > checks);
     world.pause(node(2), true);
     wait(&mut world, S);
