@@ -417,8 +417,10 @@ impl Model for World {
         let reports = || self.view.members.iter().map(|node| overview.report(0, node));
         let flags = overview.directive(0).flags;
         let all_fail = reports().all(|report| report.give_ups > 0 || report.state == State::Stuck);
+        // Rule S3: a service that has never run resets no node.
+        let is_untried = reports().all(|report| report.record == quorate::base::service::Record::Untried);
         let explained = flags.contains(Flags::FROZEN)
-            || (flags.contains(Flags::RESET_USED) && !overview.stuck().is_empty())
+            || ((flags.contains(Flags::RESET_USED) || is_untried) && !overview.stuck().is_empty())
             || overview.awaited(0).is_some()
             || all_fail;
         let as_wanted = match flags.contains(Flags::STOPPED) {
