@@ -38,7 +38,7 @@ pub struct Target {
 /// All targets.
 pub const TARGETS: [Target; 12] = [
     Target { name: "frame", run: frame::frame, bytes_max: 2048 },
-    Target { name: "record", run: record::record, bytes_max: 1100 },
+    Target { name: "record", run: record::record, bytes_max: 2100 },
     Target { name: "image", run: image::image, bytes_max: 1024 },
     Target { name: "signature", run: signature::signature, bytes_max: 4096 },
     Target { name: "blob", run: config::blob, bytes_max: 2048 },
