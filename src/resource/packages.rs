@@ -3,12 +3,14 @@
 
 use std::fs::{self, File};
 use std::path::Path;
+use std::process::Command;
 
 use rustix::process::{Flock, FlockType, Pid, fcntl_getlk};
 
 use super::context::Context;
+use crate::base::CRC32C;
 use crate::base::service::Fault;
-use crate::drv::os::clock;
+use crate::drv::os::{clock, program};
 
 /// The locks of apt, dpkg and rpm.
 const LOCKS: [&str; 3] = ["/var/lib/dpkg/lock-frontend", "/var/lib/dpkg/lock", "/var/lib/rpm/.rpm.lock"];
@@ -34,16 +36,44 @@ fn is_unpacking() -> bool {
     installers().any(|name| !name.starts_with("apt") && !name.starts_with("unattended"))
 }
 
-fn is_packaged_daemon(path: &str) -> bool {
-    let name = path.rsplit('/').next().unwrap_or_default();
-    path.starts_with("/usr/") && Path::new(path).exists() && !INTERPRETERS.iter().any(|it| name.starts_with(it))
+fn file_name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or_default()
 }
 
-/// The fault of a check that finds its daemon stopped in good order.
-pub fn stopped(cx: &Context<'_>) -> Fault {
+/// Identifies a program. Its directory does not count, since a package may list /sbin where the kernel shows /usr/sbin.
+fn digest(path: &str) -> u32 {
+    CRC32C.checksum(file_name(path).as_bytes())
+}
+
+fn is_packaged_daemon(path: &str) -> bool {
+    let is_interpreter = INTERPRETERS.iter().any(|it| file_name(path).starts_with(it));
+    path.starts_with("/usr/") && Path::new(path).exists() && !is_interpreter
+}
+
+/// The output of dpkg-query(1), which is longer than `Context::run` would keep. Empty on a system without dpkg.
+fn dpkg_query(arguments: &[&str]) -> String {
+    let output = Command::new("dpkg-query").args(arguments).env_clear().env("PATH", program::PATH).output();
+    output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
+}
+
+/// Is dpkg at work on a package that contains this program? rpm's packages do not stop a daemon for their upgrade.
+fn is_being_replaced(program: u32) -> bool {
+    let all = dpkg_query(&["--show", "--showformat=${db:Status-Status} ${binary:Package}\n"]);
+    let unfinished = all.lines().filter_map(|line| match line.split_once(' ')? {
+        ("half-installed" | "unpacked" | "half-configured", package) => Some(package),
+        _ => None,
+    });
+    let arguments: Vec<&str> = ["--listfiles"].into_iter().chain(unfinished).collect();
+    dpkg_query(&arguments).lines().any(|path| digest(path) == program)
+}
+
+/// The fault of a check that finds its daemon stopped. `may_have_crashed`: a script cannot tell a crash from a stop, so
+/// only the daemon's own package is a reason to wait.
+pub fn stopped(may_have_crashed: bool, cx: &Context<'_>) -> Fault {
     let now_ms = clock::boottime_ms();
+    let is_for_an_upgrade = || !may_have_crashed || cx.memory().program.is_some_and(is_being_replaced);
     match (is_installing(), cx.memory().upgrade_ms) {
-        (true, None) if is_unpacking() => {
+        (true, None) if is_unpacking() && is_for_an_upgrade() => {
             cx.remember(|memory| memory.upgrade_ms = Some(now_ms));
             Fault::Upgrading
         }
@@ -56,12 +86,14 @@ pub fn stopped(cx: &Context<'_>) -> Fault {
 /// Completes a check that finds its daemon running. The largest of the processes is taken for the daemon, so that a new
 /// shell restarts no database that a script watches over.
 pub fn running(processes: &[Pid], cx: &Context<'_>) -> Result<(), Fault> {
-    cx.remember(|memory| memory.upgrade_ms = None);
     let resident_pages =
         |pid: &&Pid| fs::read_to_string(format!("/proc/{pid}/statm")).ok()?.split(' ').nth(1)?.parse::<u64>().ok();
     let daemon = processes.iter().max_by_key(resident_pages);
-    let program = daemon.and_then(|pid| fs::read_link(format!("/proc/{pid}/exe")).ok()).unwrap_or_default();
-    match program.to_str().and_then(|path| path.strip_suffix(" (deleted)")) {
+    let link = daemon.and_then(|pid| fs::read_link(format!("/proc/{pid}/exe")).ok());
+    let path = link.as_deref().and_then(Path::to_str);
+    let deleted = path.and_then(|path| path.strip_suffix(" (deleted)"));
+    cx.remember(|memory| (memory.upgrade_ms, memory.program) = (None, deleted.or(path).map(digest)));
+    match deleted {
         Some(path) if is_packaged_daemon(path) && !is_installing() => {
             Err(cx.fault(Fault::Upgraded, format_args!("{path} was replaced")))
         }

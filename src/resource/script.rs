@@ -160,7 +160,7 @@ impl Resource for Scripted<'_> {
         }
         match status {
             Status::Running => cx.remember_contained(contained),
-            Status::Stopped => return Err(packages::stopped(cx)),
+            Status::Stopped => return Err(packages::stopped(true, cx)),
             Status::Dead(fault) | Status::Unknown(fault) => return Err(fault),
         }
         packages::running(&Cgroup::of_resource(cx).map_or(Vec::new(), |cgroup| cgroup.processes()), cx)

@@ -98,7 +98,9 @@ pub struct Memory {
     pub stop_tried: bool,
     /// Since when, by CLOCK_BOOTTIME, the daemon has been down while packages are installed.
     pub upgrade_ms: Option<u64>,
-    /// What the operation is waiting for on `device`. It is not killed while that makes progress.
+    /// A digest of the name of the daemon's program at the last good check.
+    pub program: Option<u32>,
+    /// The present step of the operation on `device`. The operation is not killed while that step makes progress.
     pub disk_work: Option<DiskWork>,
 }
 

@@ -223,11 +223,8 @@ impl Resource for Unit<'_> {
         let unit = self.show(cx)?;
         if !unit.is_active() {
             let was_stopped = cx.task.operation == Operation::Check && unit.get("Result") == "success";
-            return Err(self.unexpected(
-                if was_stopped { packages::stopped(cx) } else { Fault::NotRunning },
-                &unit,
-                cx,
-            ));
+            let fault = if was_stopped { packages::stopped(false, cx) } else { Fault::NotRunning };
+            return Err(self.unexpected(fault, &unit, cx));
         }
         // Whether a unit is restarted after an upgrade is up to its package.
         packages::running(&[], cx)?;

@@ -9,3 +9,4 @@ mod rig;
 mod scripts;
 mod stops;
 mod units;
+mod upgrades;
