@@ -17,6 +17,9 @@ impl Agent {
     /// Tells the core whether it may run services, and begins operations. Comes last in a turn, because every step may
     /// move the lease.
     pub(super) fn drive_resources(&mut self) {
+        if self.host == Host::Up {
+            self.resources.system_is_up();
+        }
         if self.resources.is_empty() {
             return;
         }

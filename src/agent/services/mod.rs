@@ -35,13 +35,16 @@ pub struct Resources {
     services: Vec<(Service, u32)>,
     /// systemd has not been told of a change to the drop-ins yet.
     reload_due: bool,
+    /// quorate-services.service has started, so that a unit which is ordered before it can no longer delay it.
+    has_booted: bool,
 }
 
 impl Resources {
     /// Also guards the units, which in an initramfs happens before systemd could start them.
     pub fn new(cluster: &Cluster, node: NodeId, emulated: bool) -> Box<Resources> {
         let (runners, services) = (Vec::with_capacity(SERVICES_MAX), Vec::with_capacity(SERVICES_MAX));
-        let mut resources = Box::new(Resources { node, emulated, runners, services, reload_due: false });
+        let mut resources =
+            Box::new(Resources { node, emulated, runners, services, reload_due: false, has_booted: false });
         cluster.services.iter().for_each(|service| resources.define(service));
         if !emulated {
             // Otherwise the generator goes on guarding the units of the file, which is safe.
@@ -70,6 +73,21 @@ impl Resources {
             }
             if let Some(runner) = self.runners.iter_mut().find(|runner| runner.service == id) {
                 (runner.is_starting, runner.is_forgotten) = (supervised.is_starting, supervised.is_forgotten);
+            }
+        }
+        self.reload_systemd();
+    }
+
+    /// Orders the required units and mounts before quorate-services.service, so that they outlast the services at
+    /// shutdown. During the boot the same order would make all services wait for a mount that may never come.
+    pub fn system_is_up(&mut self) {
+        if std::mem::replace(&mut self.has_booted, true) {
+            return;
+        }
+        for index in 0..self.services.len() {
+            let service = self.services[index].0.clone();
+            if service.kinds().any(|kind| matches!(kind, Kind::Requires(_))) {
+                self.update_drop_ins(&service);
             }
         }
         self.reload_systemd();
@@ -105,7 +123,8 @@ impl Resources {
             let uses = kinds.filter(|kind| unit_of(kind).as_ref() == Some(&name));
             let updated = match uses.map(|kind| matches!(kind, Kind::Unit(_))).max() {
                 Some(true) => Unit(&name).guard(),
-                Some(false) => Unit(&name).keep_for_services(),
+                Some(false) if self.has_booted => Unit(&name).keep_for_services(),
+                Some(false) => Ok(()),
                 None => Unit(&name).unguard(),
             };
             if let Err(error) = updated {

@@ -7,7 +7,7 @@ use quorate::base::service::Outcome::{Done, Failed, Found};
 use quorate::cluster::services::Supervised;
 use quorate::cluster::services::spec::ServiceSpec;
 use quorate::config::Cluster;
-use quorate::config::service::Kind;
+use quorate::config::service::{Kind, Required};
 use quorate::resource::unit::Unit;
 
 use super::agent::{configure, resource, service};
@@ -212,5 +212,19 @@ fn the_units_of_the_configuration_have_a_drop_in() {
         assert_eq!(guarded(), [true, true, false], "the old services have not stopped yet");
         follow(&next);
         assert_eq!(guarded(), [false, true, true]);
+    });
+}
+
+#[test]
+fn a_required_mount_is_ordered_before_the_services_only_after_the_boot() {
+    isolated(|| {
+        let required = Required::Mount { directory: text("/storage"), file_system: text("") };
+        let lab =
+            Lab::new("resources", 1, |cluster| configure(cluster, &service(&[resource(Kind::Requires(required))])));
+        let drop_in = || read("/run/systemd/system.control/storage.mount.d/50-quorate.conf");
+        let mut resources = Resources::new(&lab.cluster, lab.cluster.nodes[0].id, false);
+        assert_eq!(drop_in(), "");
+        resources.system_is_up();
+        assert!(drop_in().ends_with("[Unit]\nBefore=quorate-services.service"));
     });
 }
