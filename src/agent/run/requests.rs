@@ -49,7 +49,7 @@ impl Agent {
             && workload.is_closed()
             && lockspaces.as_ref().is_none_or(|lockspaces| lockspaces.states().is_empty());
         let fence_ms = u64::from(self.cluster.timing.fence_timeout_ms);
-        match self.leaving.turn(now_ms, closed, *has_left, fence_ms) {
+        match self.leaving.turn(now_ms, closed, *has_left || self.node.all_leave(), fence_ms) {
             Next::Wait => {}
             Next::Ask => self.step(Event::Leave),
             Next::Stay if !workload.is_closing() => {

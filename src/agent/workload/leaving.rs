@@ -51,7 +51,7 @@ pub enum Next {
 /// How the node left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
-    /// A view without this node was committed.
+    /// A view without this node was committed, or no member has stayed to propose one.
     Left,
     /// The other members were not asked.
     Unasked,
@@ -86,7 +86,7 @@ impl Leaving {
     }
 
     /// Returns the next action. `closed`: the workload has been stopped. `left`: a view without this node was
-    /// committed.
+    /// committed, or all members leave.
     pub fn turn(&mut self, now_ms: u64, closed: bool, left: bool, fence_ms: u64) -> Next {
         match *self {
             Leaving::No | Leaving::Gone => Next::Wait,

@@ -10,7 +10,7 @@ use crate::cluster::event::Settings;
 use crate::cluster::lockspaces::{LockspaceStatus, WaitingFor};
 use crate::cluster::policy::{flapping, outage, plan};
 use crate::cluster::requests::{Departure, RequestRefused};
-use crate::cluster::rules::{configs, incarnation, lease, proof, quorum};
+use crate::cluster::rules::{configs, departure, incarnation, lease, proof, quorum};
 use crate::cluster::services::{Overview, ServiceRefused, Supervised, glue as services};
 use crate::cluster::status::{Status, snapshot};
 use crate::wire::{EvictionRequest, Message};
@@ -109,6 +109,11 @@ impl Node {
     /// The reason why not.
     pub fn may_leave(&self) -> Result<(), RequestRefused> {
         self.policy.requests.may_go(&self.cx, &self.state, self.cx.me()).map(|_| ())
+    }
+
+    /// True if this node and all other members have asked to leave, so that no answer will come.
+    pub fn all_leave(&self) -> bool {
+        departure::all_leave(&self.cx, &self.state)
     }
 
     /// May an operator confirm on this node that the machine of `node` is off? Returns the incarnation that this

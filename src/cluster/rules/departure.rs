@@ -32,6 +32,13 @@ pub fn has_left(state: &State, gone: EvictionRequest) -> bool {
     state.peers.of(gone.node).eviction_request() == Some(gone)
 }
 
+/// Do all members of the view leave? Then none will propose a view without the others.
+pub fn all_leave(cx: &Cx, state: &State) -> bool {
+    let Some(view) = state.member.joined(cx).filter(|_| is_ready_to_leave(state)) else { return false };
+    let mut others = view.members.iter().filter(|node| *node != cx.me());
+    others.all(|node| has_left(state, EvictionRequest { node, incarnation: view.incarnations.of(node) }))
+}
+
 /// Has this member left with all its writes answered? After a disk fault it cannot know that.
 pub fn has_left_cleanly(state: &State, gone: EvictionRequest) -> bool {
     has_left(state, gone) && !state.peers.of(gone.node).flags().contains(NodeFlags::DISK_FAULT)

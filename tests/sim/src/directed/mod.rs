@@ -255,6 +255,7 @@ macro_rules! each_directed_scenario {
             h1_leaving_node_waits_for_its_commands,
             h2_coordinator_is_evicted_on_request,
             h3_coordinator_leaves,
+            h3_last_members_do_not_wait_for_each_other,
             h3_leaving_coordinator_proposes_no_view,
             h4_watchdog_of_confirmed_node_is_not_awaited,
             h5_confirmation_excludes_later_incarnations,

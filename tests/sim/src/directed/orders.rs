@@ -278,6 +278,16 @@ pub(super) fn h3_coordinator_leaves() {
     check_recovery(world);
 }
 
+/// Operator request: both nodes leave at the same moment. Each learns that the other will not answer.
+pub(super) fn h3_last_members_do_not_wait_for_each_other() {
+    let (mut world, leader, others) = all_in(Options::calm(2, true));
+    world.leave(leader);
+    assert!(!world.knows_that_all_leave(leader));
+    world.leave(others[0]);
+    reach(&mut world, "both know", |world| (1..=2).all(|id| world.knows_that_all_leave(node(id))));
+    holds(&world);
+}
+
 /// Operator request: a candidate learns that it is to be fenced while it collects promises. It must not propose a view
 /// without itself.
 pub(super) fn h6_candidate_to_be_fenced_gives_up() {

@@ -174,6 +174,11 @@ impl World {
         self.give(node.index(), boot, Input::Leave);
     }
 
+    /// Whether the agent of a node that leaves would stop waiting for the others.
+    pub fn knows_that_all_leave(&self, node: NodeId) -> bool {
+        self.machines[node.index()].node.as_ref().is_some_and(|core| core.all_leave())
+    }
+
     /// Ends a pause.
     pub fn resume(&mut self, node: NodeId) {
         self.resume_machine(node.index());
