@@ -41,7 +41,7 @@ seed() {
 # Sets all services. The words are:
 #   service:NAME[:NODE]   begins one, which prefers this node or else node1
 #   address[:IP], mount:DIRECTORY, requires:DIRECTORY, unit:NAME, program:NAME, agent:TYPE[:A=B,...]
-#   failback, ping        the latter is the heuristic that setup writes if the router answers
+#   failback
 #   KEY=VALUE, @FILE      a line or a file of TOML
 # Under quorate each node prepares itself, and node1 applies it.
 define() { "define_$manager" "$@"; }
@@ -64,7 +64,6 @@ toml() {
 	case $2 in
 	service) echo "[[service]]\nname = '$3'\nnodes = ['node${4:-1}', 'node$((3 - ${4:-1}))']" ;;
 	failback) echo 'failback = true' ;;
-	ping) echo "[[qdisk.heuristic]]\nkind = 'ping'\ntarget = '10.0.0.254'" ;;
 	address) echo "address = '${3:-10.0.0.50}/24'" ;;
 	mount) echo "device = '/dev/shared'\ndirectory = '$3'" ;;
 	requires) echo "directory = '$3'" ;;
@@ -76,7 +75,8 @@ toml() {
 	esac
 }
 
-# Every operation gets 120 s in place of Pacemaker's 20, and every resource a monitor.
+# Pacemaker keeps its defaults, and each resource gets the operations that its agent advises, as from
+# `pcs resource create`. A stickiness stands for a service without `failback`.
 define_pacemaker() {
 	[ "$(hostname)" = node1 ] || return 0
 	stickiness=100 group= places= count=0
@@ -87,7 +87,7 @@ define_pacemaker() {
 		for word; do cib $(echo "$word" | tr : ' '); done
 		echo "</group></resources><constraints>$places</constraints>"
 		echo "<rsc_defaults>$(pairs meta all resource-stickiness=$stickiness)</rsc_defaults>"
-		echo "<op_defaults>$(pairs meta operations timeout=120s)</op_defaults></configuration>"
+		echo '</configuration>'
 	} >/root/cib.xml
 	cibadmin --replace --scope configuration --xml-file /root/cib.xml
 }
@@ -101,16 +101,22 @@ cib() {
 	failback) stickiness=0 ;;
 	address) cib agent IPaddr2 "ip=${2:-10.0.0.50},cidr_netmask=24" ;;
 	mount) cib agent Filesystem "device=/dev/shared,directory=$2,fstype=ext4" ;;
-	unit) primitive "class='systemd' type='$2'" ;;
-	program) primitive "class='lsb' type='$2'" ;;
-	agent) primitive "class='ocf' provider='heartbeat' type='$2'" $(echo "$3" | tr , ' ') ;;
+	unit) primitive "systemd:$2" "class='systemd' type='$2'" ;;
+	program) primitive "lsb:$2" "class='lsb' type='$2'" ;;
+	agent) primitive "ocf:heartbeat:$2" "class='ocf' provider='heartbeat' type='$2'" $(echo "$3" | tr , ' ') ;;
 	esac
 }
 
 primitive() {
-	count=$((count + 1)) && echo "<primitive id='r$count' $1>" && shift
+	count=$((count + 1)) advice=$(crm_resource --show-metadata "$1") && echo "<primitive id='r$count' $2>" && shift 2
 	pairs instance r$count "$@"
-	echo "<operations><op id='r$count-monitor' name='monitor' interval='10s'/></operations></primitive>"
+	echo '<operations>'
+	for action in start stop monitor; do
+		line=$(echo "$advice" | grep -m1 "<action name=.$action")
+		echo "<op id='r$count-$action' name='$action' $(echo "$line" | grep -o 'timeout="[^"]*"')"
+		echo "$(echo "$line" | grep -o 'interval="[^"]*"' || echo 'interval="0"')/>"
+	done
+	echo '</operations></primitive>'
 }
 
 pairs() {

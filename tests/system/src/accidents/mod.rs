@@ -1,11 +1,12 @@
 //! Everyday accidents of two containers with real daemons, under quorate and under Pacemaker. Each case has a cluster
 //! of its own, and several run at a time.
 //!
-//! A case begins with `== TITLE | MANAGERS | N resets`. It passes if quorate resets no more nodes than that or than
+//! A case begins with `== TITLE | MANAGERS | N resets`, and may go on with `| two disks`, or with `| ping` if the router
+//! answers the ping of `quorate setup`. It passes if quorate resets no more nodes than that or than
 //! Pacemaker, and serves the client at its end. Its lines are:
 //!
 //! - the ids of nodes, then `#` and a shell command that must succeed, `?` and one that is repeated until it does, or
-//!   `:` and `kill`, `boot`, `cut`, `mute` or `unmute`. A `q` before the ids leaves the line out under Pacemaker;
+//!   `:` and `kill`, `boot`, `pause`, `resume`, `cut`, `mute` or `unmute`. A `q` before the ids leaves the line out under Pacemaker;
 //! - `router`: it answers from now on;
 //! - `client PORT`: waits for the service, and measures from then on;
 //! - `watch SECONDS`, and `storage SECONDS` for which the disks are silent.
@@ -15,8 +16,10 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use argh::FromArgs;
 use fs_err as fs;
+use quorate::cli::setup::{Origin, Plan, SetupCommand, Survey, decide};
 use quorate::config::schema::text;
 use quorate_lab::containers::{Containers, System};
 use quorate_lab::machines::Machines;
@@ -40,26 +43,27 @@ pub fn services() -> Result<()> {
 /// Faults of network and storage in the cluster that setup writes for two machines, with each node as the owner.
 pub fn two_nodes() -> Result<()> {
     let mut cases = String::new();
-    let routers = [("a router", "router", "ping"), ("a router without ping", "router", ""), ("no router", "", "")];
+    let routers = [("a router", "", "ping"), ("a router without ping", "router", ""), ("no router", "", "")];
     for (round, (with, router, heuristic)) in (0..5).flat_map(|round| routers.map(|router| (round, router))) {
         let (owner, standby) = (1 + round % 2, 2 - round % 2);
+        let has_router = !(router.is_empty() && heuristic.is_empty());
         let mut add = |title: &str, resets: u8, lines: String| {
             // Pacemaker knows neither the router nor the emulated disks.
-            let managers = if router.is_empty() && !lines.contains("storage") { "both" } else { "quorate" };
+            let managers = if !has_router && !lines.contains("storage") { "both" } else { "quorate" };
             cases += &format!(
-                "\n== {with}: {title} | {managers} | {resets} resets\n{router}\n\
-                 21# lab define {heuristic} service:web:{owner} address unit:apache2\n\
+                "\n== {with}: {title} | {managers} | {resets} resets | {heuristic}\n{router}\n\
+                 21# lab define service:web:{owner} address unit:apache2\n\
                  client 80\nwatch 11\n{lines}\nwatch 12"
             );
         };
         add("standby's cable", 1, format!("{standby}: cut"));
         add("owner's cable", 1, format!("{owner}: cut"));
-        if !router.is_empty() {
+        if has_router {
             add("standby's port silent", 1, format!("{standby}: mute"));
             add("owner's port silent", 1, format!("{owner}: mute"));
         }
         // Without a router and with one that ignores pings, setup writes the same file.
-        if heuristic.is_empty() && !router.is_empty() {
+        if heuristic.is_empty() && has_router {
             add("switch silent 20 s", 0, "12: mute\nwatch 20\n12: unmute".into());
             continue;
         }
@@ -80,6 +84,7 @@ struct Case<'a> {
     is_ours: bool,
     resets_max: u32,
     has_two_disks: bool,
+    has_ping: bool,
     lines: &'a str,
 }
 
@@ -98,7 +103,8 @@ fn parse(text: &str) -> Result<Vec<Case<'_>>> {
             bail!("bad line `{head}`")
         };
         let resets_max = resets.trim_end_matches(" resets").parse()?;
-        let ours = Case { title, is_ours: true, resets_max, has_two_disks: more == ["two disks"], lines };
+        let (has_two_disks, has_ping) = (more == ["two disks"], more == ["ping"]);
+        let ours = Case { title, is_ours: true, resets_max, has_two_disks, has_ping, lines };
         cases.extend(
             [Some(ours), (managers == "both").then_some(Case { is_ours: false, ..ours })].into_iter().flatten(),
         );
@@ -163,6 +169,23 @@ fn summary(costs: &[&Cost]) -> String {
     }
 }
 
+/// The file that `quorate setup` writes for two machines with one empty disk, with the name of the emulated disk.
+fn file_of_setup(has_ping: bool) -> Result<String> {
+    let survey = |id: u8| {
+        let (version, mac) = (env!("CARGO_PKG_VERSION"), format!("02:00:00:00:00:0{id}"));
+        let facts = format!(
+            "name node{id}\nquorate {version}\nmac {mac}\naddress 10.0.0.{id}/24 eth0 {mac} static\n\
+             disk sdb naa.b\nvolume sdb 8000000000 blank\n{}",
+            if has_ping { "router 10.0.0.254" } else { "" }
+        );
+        Survey::parse(if id == 1 { "" } else { "node2" }, &facts)
+    };
+    let options = SetupCommand::from_args(&["setup"], &["--no-file-system"]).map_err(|exit| anyhow!(exit.output))?;
+    let keys = Origin::Keys(["a1", "b2"].map(|byte| byte.repeat(32)));
+    let goal = decide(&options, &NODES.map(survey), &keys, &|_, proposal| proposal.into(), &mut Plan::default());
+    Ok(goal.source.0.replace("wwid:naa.b", "data1/disk"))
+}
+
 /// The cluster of one case.
 struct Stage {
     nodes: Containers,
@@ -177,12 +200,14 @@ struct Stage {
 impl Stage {
     fn play(system: &Arc<System>, case: &Case<'_>) -> Result<Cost> {
         let second = if case.has_two_disks { "[[data]]\ndevice = 'data2/disk-part2'\n" } else { "" };
-        let toml = include_str!("cluster.toml").to_owned() + second;
+        let toml = file_of_setup(case.has_ping)? + second;
         let nodes = Containers::boot_all(system, text::cluster(&toml)?)?;
         fs::write(nodes.disks.join("cluster.toml"), toml)?;
         let mut stage = Stage { nodes, off: Vec::new(), resets: 0, answers: Arc::default(), client: None };
         let change = if case.is_ours { "" } else { "12? lab whole\n12# lab use_pacemaker\n12: kill\n12: boot" };
-        for line in change.lines().chain(["12? lab whole"]).chain(case.lines.lines()) {
+        // The heuristic keeps the nodes from their quorum disk until the router answers.
+        let router = case.has_ping.then_some("router");
+        for line in change.lines().chain(router).chain(["12? lab whole"]).chain(case.lines.lines()) {
             if !line.is_empty() && (case.is_ours || !line.starts_with('q')) {
                 stage.line(line.trim_start_matches('q')).with_context(|| stage.nodes.disks.display().to_string())?;
             }
@@ -214,6 +239,8 @@ impl Stage {
         match (how, command) {
             (":", "kill") => self.nodes.kill(id).map(|()| self.off.push(id)),
             (":", "boot") => self.nodes.boot(id).map(|()| self.off.retain(|off| *off != id)),
+            (":", "pause") => self.nodes.pause(id),
+            (":", "resume") => self.nodes.resume(id),
             (":", "cut") => self.nodes.set_link(id, false),
             (":", "mute" | "unmute") => self.nodes.set_bridge(id, if command == "mute" { id.into() } else { 0 }),
             ("#", _) => self.nodes.shell_within(id, command, LINE_WITHIN).map(drop),
