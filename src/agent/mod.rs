@@ -26,7 +26,7 @@ pub(crate) mod dlm;
 pub mod host;
 pub mod init;
 pub(crate) mod machine;
-pub(crate) mod net;
+pub mod net;
 pub mod operator;
 pub mod probes;
 pub(crate) mod run;

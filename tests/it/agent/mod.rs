@@ -14,3 +14,4 @@ mod probes;
 mod requests;
 mod signed;
 mod standard_error;
+mod uplink;

@@ -176,6 +176,25 @@ fn addresses_give_way_when_that_of_the_node_returns() {
 }
 
 #[test]
+fn routes_with_the_address_as_their_source_outlast_its_withdrawal() {
+    isolated(|| {
+        let other_network = Kind::Address { address: [10, 1, 0, 50].into(), prefix: 24, interface: Some(text("v0")) };
+        // The node has an address of its own only in the first network.
+        for (rig, address, meanwhile) in
+            [(network("10.0.0.", 24), "10.0.0.50", " src 10.0.0.1"), (Rig::new(other_network), "10.1.0.50", "")]
+        {
+            let (lease_holder, route) = (start(&rig), || sh("ip route show default"));
+            sh(&format!("ip route replace default via 10.0.0.254 src {address}"));
+            for (lease_ms, source) in [(0, meanwhile.to_owned()), (LONG_MS, format!(" src {address}"))] {
+                lease_holder.lease(lease_ms);
+                lease_holder.check(Done);
+                assert_eq!(route(), format!("default via 10.0.0.254 dev v0{source}"));
+            }
+        }
+    });
+}
+
+#[test]
 fn a_port_is_open_while_its_lease_lasts() {
     isolated(|| {
         let rig = Rig::new(Kind::Port(8080));

@@ -354,6 +354,16 @@ fn a_daemon_that_is_ending_gets_no_second_signal() {
 }
 
 #[test]
+fn a_daemon_gets_its_time_after_a_trusted_stop() {
+    isolated(|| {
+        let mut daemon = Daemon::new("web");
+        daemon.on("stop", "exit 0").start();
+        (daemon.rig.task.trust_stop, daemon.rig.limit_ms) = (true, 6_000);
+        assert!(daemon.rig.expect_after(2_500, Stop, Done).contains("sent SIGTERM"));
+    });
+}
+
+#[test]
 fn a_daemon_gets_sigterm_first_and_sigkill_last() {
     isolated(|| {
         let mut daemon = Daemon::new("web");

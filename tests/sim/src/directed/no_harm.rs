@@ -254,6 +254,33 @@ pub(super) fn s6_dead_disk_suspends_only_its_services() {
     reach(&mut world, "the stop is recorded", |world| flags(world).contains(Flags::STOPPED));
 }
 
+/// S6: no view could pin a service whose fail-back fails, or record the next owner of one with `outside`.
+pub(super) fn s6_dead_disk_begins_no_move_that_needs_a_view() {
+    let without_second_disk = |spec: ServiceSpec, prepare: fn(&mut World)| {
+        let spec = ServiceSpec { disks: DiskSet::of(0), ..spec };
+        let mut world = booting(Options { data_disks: 2, ..Options::calm(3, true) }, &[spec]);
+        prepare(&mut world);
+        arrives(&mut world, 2);
+        (1..=3).for_each(|id| world.unplug_disk(node(id), 1, true));
+        wait(&mut world, 10 * S);
+        world
+    };
+    let mut world = without_second_disk(ServiceSpec { failback: true, ..web(&[3, 2]) }, |world| {
+        world.add_defect(Defect::NoLink, set(&[3]), ADDRESS, FOREVER);
+    });
+    world.repair_resources();
+    stays(&mut world, 60 * S);
+
+    let mut world = without_second_disk(ServiceSpec { outside: true, ..web(&[2, 3]) }, |_| ());
+    world.add_defect(Defect::NoLink, set(&[2]), ADDRESS, 20 * S);
+    stays(&mut world, 30 * S);
+    // The owner gives the service up, and is the only node that may try again.
+    world.add_defect(Defect::Fails(Start), set(&[2]), DAEMON, 3 * S);
+    world.end_resource(DAEMON);
+    wait(&mut world, 5 * S);
+    arrives(&mut world, 2);
+}
+
 /// S6, V4: a conflict is recorded even by a view that cannot be activated.
 pub(super) fn s6_dead_disk_hides_no_conflict() {
     let specs = [ServiceSpec { disks: DiskSet::of(0), ..web(&[2, 3]) }];

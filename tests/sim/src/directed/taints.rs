@@ -313,6 +313,18 @@ pub(super) fn v7_changed_service_inherits_the_taint() {
     check_taint_lasts(&mut world, 25 * S);
 }
 
+/// The service gets a new name, and waits for a removed one until the disk fault delay is over. Its own taint is longer.
+pub(super) fn v7_renamed_service_keeps_its_taint_while_it_waits() {
+    let mut world = running(&[patient(web(&[2, 3])), ServiceSpec { restart_window_ms: 1000, ..db(&[2]) }]);
+    short_outage(&mut world);
+    world.add_defect(Defect::Fails(Stop), set(&[2]), DB_ADDRESS - 1, 45 * S);
+    let renamed = patient(ServiceSpec { id: quorate::base::ServiceId(9), ..web(&[3, 2]) });
+    reconfigure(&mut world, |settings| settings.services = [renamed].into_iter().collect());
+    wait(&mut world, 40 * S);
+    assert_eq!(world.holders_of(MOUNT), set(&[]), "not reached: the wait");
+    arrives(&mut world, 2);
+}
+
 /// The stop of a service counts only once every data disk has answered after it.
 pub(super) fn v7_stop_waits_for_an_answer_of_each_disk() {
     for disk in [0, 1] {

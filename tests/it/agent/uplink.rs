@@ -1,0 +1,58 @@
+//! The test of the clients' network (rule S7), on a machine with three networks.
+
+use quorate::agent::net::uplink::UplinkTests;
+use quorate::cluster::event::Grade::{Down, Good, Silent, Unknown};
+use quorate::config::schema::text;
+
+use crate::support::namespace::inside;
+use crate::support::process::{wait_for, wait_until};
+
+/// Networks 0, 1 and 2 are those of the cluster, of the default route, and of the service.
+const NETWORKS: &str = "mount -t tmpfs none /run; ip netns add far
+    for n in 0 1 2; do
+        ip link add near$n up type veth peer name far$n netns far; ip -n far link set far$n up
+        ip address add 10.0.$n.1/24 dev near$n
+    done";
+
+const SERVICE: &str = "[[service]]\nname = 's'\nresource = [{ kind = 'address', address = '10.0.2.50/24' }]";
+
+fn sh(commands: &str) -> bool {
+    std::process::Command::new("sh").args(["-ec", commands]).status().unwrap().success()
+}
+
+#[test]
+fn the_network_of_the_service_counts_and_else_that_of_the_default_route_or_the_cluster() {
+    if !inside(NETWORKS) {
+        return;
+    }
+    let (mut tests, mut now_ms) = (UplinkTests::start().unwrap(), 0);
+    for (change, services, want) in [
+        ("", "", Unknown),
+        ("ip -n far link set far0 down", "", Down),
+        ("ip route add default via 10.0.1.254", "", Unknown),
+        ("ip -n far address add 10.0.1.254/24 dev far1", "", Good),
+        ("ip -n far address flush dev far1", "", Silent),
+        // A network manager removes the route with the carrier. The cluster's working network must not hide that.
+        ("ip -n far link set far0 up; ip -n far link set far1 down; ip route delete default", "", Down),
+        ("", SERVICE, Unknown),
+        ("ip address flush dev near2", SERVICE, Down),
+        ("", "", Unknown),
+    ] {
+        let cluster = text::cluster(&format!(
+            "[cluster]\nname = 'c'\nkey = '{0}'\n[[data]]\ndevice = 'lun:0'\n\
+             [qdisk]\ndevice = 'lun:1'\nlabel = 'q'\nsigning_key = '{1}'\n\
+             [[node]]\nid = 1\nname = 'a'\naddresses = ['10.0.0.1/24']\n\
+             [[node]]\nid = 2\nname = 'b'\naddresses = ['10.0.0.2/24']\n{services}",
+            "ab".repeat(32),
+            "cd".repeat(32)
+        ))
+        .unwrap();
+        assert!(sh(change), "{change}");
+        wait_until("both ends agree on each link", || {
+            sh("[ $(ip link | grep -c 'state UP') = $(ip -n far link | grep -c 'state UP') ]")
+        });
+        now_ms += 1_000;
+        let uplink = wait_for("a result", || tests.turn(now_ms, true, &cluster, cluster.nodes[0].id).ok_or(()));
+        assert_eq!(uplink.grade, want, "after `{change}`");
+    }
+}
