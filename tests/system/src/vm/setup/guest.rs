@@ -19,7 +19,7 @@ type System = (&'static str, &'static str);
 pub(super) const WITH_ISCSI: System = ("iscsi", "open-iscsi lvm2 xfsprogs kexec-tools needrestart");
 const WITH_NETWORKS: System = ("networks", "ifenslave bridge-utils network-manager corosync qemu-utils");
 const LIKE_RHEL: System = ("like-rhel", "open-iscsi lvm2 xfsprogs dracut network-manager firewalld rpm");
-const WITH_NFS: System = ("nfs", "open-iscsi lvm2 e2fsprogs nfs-kernel-server resource-agents python3");
+const WITH_NFS: System = ("nfs", "open-iscsi lvm2 e2fsprogs nfs-kernel-server resource-agents iptables python3");
 /// The smallest xfs has 300 MiB.
 const DISK_BYTES: u64 = 400 << 20;
 
