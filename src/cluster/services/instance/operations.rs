@@ -1,0 +1,204 @@
+//! The operations on the resources of one service: which one is due, and what follows from its result.
+
+use super::{Duty, InFlight, Instance};
+use crate::base::service::{Failure, Fault, Obstacle, OnStuck, Operation, Outcome, State};
+use crate::cluster::event::Op;
+use crate::cluster::services::context::{Context, Effects};
+use crate::cluster::services::spec::{Role, ServiceSpec};
+use crate::cluster::trace::ServiceEvent;
+
+/// Pause before a failed stop is repeated.
+const STOP_RETRY_MS: u64 = 1_000;
+/// The same while a view may call the stop off. The second attempt begins with SIGKILL.
+const PIN_WAIT_MS: u64 = 5_000;
+/// The agent has ended an operation this long after its time limit, unless it makes progress.
+const OVERDUE_MS: u64 = 2_000;
+
+impl Instance {
+    /// Begins the next operation if one is due. `urgent`: a placement may depend on this node's probes.
+    pub fn drive(
+        &mut self,
+        node_obstacle: Option<Obstacle>,
+        urgent: bool,
+        cx: &Context<'_>,
+        effects: &mut dyn Effects,
+    ) {
+        if self.in_flight.is_some() || self.duty == Duty::Freeze {
+            return;
+        }
+        let is_due = |index: &usize| cx.now_ms >= self.due_ms[*index];
+        let (operation, index) = match self.state {
+            State::Unknown | State::Stopped | State::Found => {
+                (Operation::Probe, self.probes.due(urgent, cx.now_ms).filter(|_| node_obstacle.is_none()))
+            }
+            State::Starting => {
+                let waits = |index: &usize| self.spec.resources[*index].role == Role::Endpoint && !cx.endpoints_free;
+                let may_start = self.duty == Duty::Run && cx.lost_disk(&self.spec).is_none();
+                (Operation::Start, self.spec.all().without(self.started).first().filter(|it| may_start && !waits(it)))
+            }
+            State::Running => {
+                let checked = self.started.iter().filter(|index| !is_excused(Operation::Check, *index, &self.spec, cx));
+                (Operation::Check, checked.min_by_key(|index| self.due_ms[*index]).filter(is_due))
+            }
+            State::Stopping | State::Stuck => (Operation::Stop, self.held.last().filter(is_due)),
+        };
+        if let Some(index) = index {
+            self.begin(operation, index, cx, effects);
+        }
+    }
+
+    fn begin(&mut self, operation: Operation, index: usize, cx: &Context<'_>, effects: &mut dyn Effects) {
+        let (spec, resource) = (self.spec.resources[index], index as u8);
+        let timeout_ms = match operation {
+            Operation::Probe | Operation::Check => spec.check_timeout_ms,
+            Operation::Start => spec.start_ms,
+            Operation::Stop => spec.stop_ms,
+        };
+        if !operation.only_reads() && spec.role != Role::Requirement {
+            // Even a start that fails may leave the resource active.
+            self.held.set(index, true);
+            self.started.set(index, false);
+            // Rule S10: they are checked again before the next start. A daemon may have died because its mount went.
+            self.started = self.started.without(self.spec.requirements());
+        }
+        let op = effects.begin(self.spec.id, resource, operation, timeout_ms);
+        let overdue_ms = Some(cx.now_ms + u64::from(timeout_ms) + OVERDUE_MS);
+        self.in_flight =
+            Some(InFlight { op, resource, operation, excused: false, may_block: false, overdue_ms, outcome: None });
+    }
+
+    /// Records the result of an operation, if it is this service's.
+    pub fn done(&mut self, op: Op, outcome: Outcome) {
+        if let Some(in_flight) = self.in_flight.as_mut().filter(|in_flight| in_flight.op == op) {
+            in_flight.outcome = Some(outcome);
+        }
+    }
+
+    pub(super) fn take_outcome(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) {
+        let Some(in_flight) = &mut self.in_flight else { return };
+        in_flight.excused |= is_excused(in_flight.operation, in_flight.resource.into(), &self.spec, cx);
+        // A cluster file system blocks its users until the view is active.
+        in_flight.may_block |= !cx.may_start() && !self.spec.requirements().is_empty();
+        let is_at_work = in_flight.outcome.is_none() && !in_flight.operation.only_reads();
+        if in_flight.overdue_ms.take_if(|at_ms| is_at_work && cx.now_ms >= *at_ms).is_some() {
+            effects.log(ServiceEvent::Overdue(self.spec.id, in_flight.resource));
+        }
+        let InFlight { resource, operation, excused, may_block, outcome: Some(outcome), .. } = *in_flight else {
+            return;
+        };
+        let excused = excused || (may_block && outcome == Outcome::Failed(Fault::TimedOut));
+        self.in_flight = None;
+        let failure = match outcome {
+            Outcome::Done | Outcome::DoneAfterIoError | Outcome::Found | Outcome::FoundExclusive => None,
+            Outcome::Failed(fault) => Some(Failure { resource, operation, fault }),
+        };
+        if operation != Operation::Probe && outcome.is_io_error() {
+            self.taint(cx, effects);
+        }
+        let index = usize::from(resource);
+        self.due_ms[index] = match self.state {
+            State::Starting | State::Running => cx.now_ms + u64::from(self.spec.resources[index].check_ms),
+            _ if operation == Operation::Stop && failure.is_some() => {
+                cx.now_ms + if self.was_well && self.state != State::Stuck { PIN_WAIT_MS } else { STOP_RETRY_MS }
+            }
+            _ => 0,
+        };
+        match (operation, failure) {
+            (Operation::Probe, Some(_)) if excused => {}
+            (Operation::Probe, _) => self.probed(outcome, cx, effects),
+            (Operation::Start, None) => self.started.set(index, true),
+            (Operation::Check, None) => {
+                self.untried.set(index, false);
+                self.unfit.take_if(|unfit| unfit.resource == resource);
+                self.history.last.take_if(|last| last.resource == resource && last.fault.is_of_upgrade());
+            }
+            (Operation::Stop, None) => {
+                self.held.set(index, false);
+                self.stopped_ms = cx.now_ms;
+                if self.state == State::Stuck {
+                    self.enter(State::Stopping, cx, effects);
+                }
+            }
+            (Operation::Check, Some(_)) if excused || self.duty == Duty::Freeze => {}
+            // With several addresses, the first one without a link stands for all.
+            (Operation::Check, Some(Failure { fault: Fault::NoLink | Fault::Inactive, .. }))
+                if self.unfit.is_some() => {}
+            (_, Some(failure)) => self.failed(failure, excused, cx, effects),
+        }
+    }
+
+    fn probed(&mut self, outcome: Outcome, cx: &Context<'_>, effects: &mut dyn Effects) {
+        let was_confirmed = self.finding().is_some_and(|finding| finding.confirmed);
+        if let Some(unfit) = self.probes.record(outcome, &self.spec, cx.now_ms) {
+            if let Some(failure) = unfit.filter(|_| self.unfit != unfit) {
+                effects.log(ServiceEvent::Failed(self.spec.id, cx.me, failure));
+            }
+            self.unfit = unfit;
+        }
+        self.held = self.probes.found();
+        self.enter(if self.held.is_empty() { State::Stopped } else { State::Found }, cx, effects);
+        if let Some(finding) = self.finding().filter(|finding| finding.confirmed && !was_confirmed) {
+            effects.log(ServiceEvent::Found(self.spec.id, cx.me, finding.resource));
+        }
+    }
+
+    /// Handles a failed start, check or stop.
+    fn failed(&mut self, failure: Failure, excused: bool, cx: &Context<'_>, effects: &mut dyn Effects) {
+        let lasts = self.state == State::Stuck || failure.fault == Fault::Upgrading;
+        if !(lasts && self.history.last == Some(failure)) {
+            effects.log(ServiceEvent::Failed(self.spec.id, cx.me, failure));
+        }
+        let is_required = self.spec.requirements().contains(failure.resource.into());
+        let history = &mut self.history;
+        history.last = Some(failure);
+        if cx.now_ms >= history.window_end_ms {
+            (history.restarts, history.window_end_ms) = (0, cx.now_ms + u64::from(self.spec.restart_window_ms));
+        }
+        match failure.operation {
+            Operation::Stop if excused || self.state != State::Stopping => {}
+            Operation::Stop => self.enter(State::Stuck, cx, effects),
+            Operation::Start if excused && self.state == State::Starting => {
+                self.stop(Some(failure.resource), cx, effects)
+            }
+            // The service keeps running until another node has what this one lacks.
+            Operation::Check
+                if failure.fault == Fault::NoLink || (is_required && failure.fault != Fault::NotMounted) =>
+            {
+                self.unfit = Some(failure);
+            }
+            // Rule S10: it would write to the root file system. That is no failure of the service.
+            _ if is_required => {
+                self.unfit = Some(failure);
+                self.stop(None, cx, effects);
+            }
+            // A start now would run the old program.
+            Operation::Check if failure.fault == Fault::Upgrading => {}
+            Operation::Check if failure.fault == Fault::Upgraded => {
+                (self.was_well, self.on_stuck) = (true, OnStuck::Ask);
+                self.stop(Some(failure.resource), cx, effects);
+            }
+            Operation::Check if history.restarts < self.spec.restarts => {
+                history.restarts += 1;
+                self.stop(Some(failure.resource), cx, effects);
+            }
+            _ => {
+                history.give_ups = history.give_ups.saturating_add(1);
+                history.pause = Some((failure, u64::MAX));
+                effects.log(ServiceEvent::GaveUp(self.spec.id, history.pause_ms()));
+                self.stop(None, cx, effects);
+            }
+        }
+    }
+}
+
+/// Is there an outage that makes this operation fail, and that may have hit all nodes alike?
+fn is_excused(operation: Operation, resource: usize, spec: &ServiceSpec, cx: &Context<'_>) -> bool {
+    match operation {
+        // Rule S10: this check needs no disk, and a lost disk is a likely reason to unmount its file system.
+        Operation::Check if spec.requirements().contains(resource) => false,
+        Operation::Check => cx.lost_disk(spec).is_some() || !cx.leased,
+        Operation::Stop => !cx.quorate,
+        Operation::Start => cx.lost_disk(spec).is_some(),
+        Operation::Probe => false,
+    }
+}
