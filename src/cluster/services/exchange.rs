@@ -9,7 +9,7 @@ use super::supervisor::{self, Supervisor};
 use crate::base::directives::{Amendment, ServiceRequest, Verb};
 use crate::base::limits::NODES_MAX;
 use crate::base::service::{Outcome, Plan, State};
-use crate::base::{Directives, NodeId, ResourceSet, ServiceId, View, ViewId};
+use crate::base::{Directives, NodeId, ServiceId, View, ViewId};
 use crate::cluster::event::{Op, SelfFence, System};
 use crate::cluster::trace::ServiceEvent;
 use crate::wire::ServicesReport;
@@ -114,8 +114,7 @@ impl Services {
     pub fn discount_stall(&mut self, ms: u64) {
         let supervisor = &mut self.supervisor;
         supervisor.instances.iter_mut().for_each(|instance| instance.discount_stall(ms));
-        let taints = supervisor.instances.iter_mut().map(|instance| &mut instance.fault_ms);
-        taints.chain([&mut supervisor.outdated_fault_ms]).flatten().for_each(|fault_ms| *fault_ms += ms);
+        supervisor.outdated_fault_ms = supervisor.outdated_fault_ms.map(|fault_ms| fault_ms + ms);
     }
 
     /// The request of this node's operator that no view has carried out yet.
@@ -267,13 +266,8 @@ impl Services {
         self.request.take_if(|(own, _)| own.verb == Verb::Forget && overview.outdated(own.service).is_empty());
         for instance in &mut self.supervisor.instances {
             match cx.specs.iter().position(|spec| spec.is_unchanged(&instance.spec)) {
-                Some(service) => {
-                    instance.is_forgotten = false;
-                    if !instance.untried.is_empty() && overview.has_run(service) {
-                        instance.untried = ResourceSet::EMPTY;
-                    }
-                }
-                None => instance.is_forgotten |= overview.is_requested(Verb::Forget, instance.spec.id),
+                Some(service) => instance.note_current(|| overview.has_run(service)),
+                None => instance.note_outdated(overview.is_requested(Verb::Forget, instance.spec.id)),
             }
         }
     }

@@ -11,7 +11,7 @@ const URGENT_MS: u64 = 2_000;
 /// Time before the round that confirms a finding. A script may have seen a process that was just passing.
 const CONFIRM_MS: u64 = 1_000;
 
-/// The present round, and what all rounds have found.
+/// The present round, and the findings of all rounds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub(super) struct Probes {
     /// End of the last round. `None` if the state is unknown until the next one has ended.

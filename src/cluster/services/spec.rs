@@ -41,7 +41,7 @@ pub struct ResourceSpec {
     pub check_timeout_ms: u32,
 }
 
-/// What the core has to know about the kind of a resource.
+/// The kinds of resources, as far as the core tells them apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Role {
     /// It may write to a data disk. Nobody knows what a program does.

@@ -86,7 +86,7 @@ impl Supervisor {
         }
         let has_ended = |instance: &Instance| is_outdated(instance, cx) && !instance.state().holds();
         let ended = self.instances.iter().filter(|instance| has_ended(instance));
-        let fault_ms = ended.map(|instance| instance.fault_ms).fold(self.outdated_fault_ms, Option::max);
+        let fault_ms = ended.map(Instance::fault_ms).fold(self.outdated_fault_ms, Option::max);
         self.outdated_fault_ms = fault_ms;
         self.instances.retain(|it| it.state().holds() || cx.specs.iter().any(|spec| spec.id == it.spec.id));
         for spec in cx.specs {

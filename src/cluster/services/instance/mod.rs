@@ -49,14 +49,14 @@ struct InFlight {
     operation: Operation,
     /// A failure would be due to an outage that the service cannot be blamed for.
     excused: bool,
-    /// The same for a timeout only.
+    /// A timeout would be due to such an outage.
     may_block: bool,
     /// When it is past its time limit; `None` once it is.
     overdue_ms: Option<u64>,
     outcome: Option<Outcome>,
 }
 
-/// What the agent has to know about a service on this node.
+/// A service on this node, as far as the agent has to know it.
 #[derive(Debug, Clone, Copy)]
 pub struct Supervised<'a> {
     /// The definition of its resources in `Action::Resource`. It only ever changes to that of the active configuration.
@@ -85,6 +85,18 @@ impl History {
     }
 }
 
+/// The stop that is under way, or the terms of the next one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+struct Stopping {
+    /// The stop is part of a restart, and ends with this resource.
+    restart_from: Option<u8>,
+    /// See `ServiceReport::was_well`.
+    was_well: bool,
+    on_stuck: OnStuck,
+    /// When the last stop of a resource has succeeded.
+    ended_ms: u64,
+}
+
 /// One service on this node.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Instance {
@@ -94,20 +106,16 @@ pub(super) struct Instance {
     pub stopped_here: bool,
     /// See `ServiceReport::was_here`.
     pub was_here: bool,
-    /// The last sign of a disk fault under this service, for as long as it taints this node (rule V7).
-    pub fault_ms: Option<u64>,
     /// The resources that it has gained by a new configuration, for as long as an outdated service may hold them.
     pub gained: ResourceSet,
     /// The resources that have passed no check on any member under this definition.
-    pub untried: ResourceSet,
+    untried: ResourceSet,
+    /// The last sign of a disk fault under this service, for as long as it taints this node (rule V7).
+    fault_ms: Option<u64>,
     /// See `Supervised::is_forgotten`.
-    pub is_forgotten: bool,
-    /// See `ServiceReport::was_well`.
-    was_well: bool,
-    /// A stray copy was stopped before. What the script finds may be the daemon of another service.
+    is_forgotten: bool,
+    /// A stray copy was stopped before. The script may be finding the daemon of another service.
     has_swept: bool,
-    /// When the last stop of a resource has succeeded.
-    stopped_ms: u64,
     duty: Duty,
     /// Never `Unknown`.
     state: State,
@@ -116,8 +124,7 @@ pub(super) struct Instance {
     held: ResourceSet,
     /// The resources that are started.
     started: ResourceSet,
-    /// The stop is part of a restart, and ends with this resource.
-    restart_from: Option<u8>,
+    stopping: Stopping,
     in_flight: Option<InFlight>,
     /// When each resource is due for its next check, or for another attempt to stop it.
     due_ms: [u64; RESOURCES_MAX],
@@ -125,7 +132,6 @@ pub(super) struct Instance {
     /// The failure of the last round of probes, or of a check that found something missing on this node.
     unfit: Option<Failure>,
     history: History,
-    on_stuck: OnStuck,
 }
 
 impl Instance {
@@ -138,21 +144,18 @@ impl Instance {
             gained: spec.all(),
             untried: spec.all(),
             is_forgotten: false,
-            was_well: false,
             has_swept: false,
-            stopped_ms: 0,
             duty: Duty::Keep,
             state: State::Stopped,
             since_ms: 0,
             held: ResourceSet::EMPTY,
             started: ResourceSet::EMPTY,
-            restart_from: None,
+            stopping: Stopping::default(),
             in_flight: None,
             due_ms: [0; RESOURCES_MAX],
             probes: Probes::default(),
             unfit: None,
             history: History::default(),
-            on_stuck: OnStuck::ResetOnce,
         }
     }
 
@@ -198,10 +201,10 @@ impl Instance {
             obstacle: node_obstacle.or(self.stopped_here.then_some(Obstacle::StoppedHere)).or(failed),
             failure: self.history.last,
             give_ups: self.history.give_ups,
-            on_stuck: self.on_stuck,
+            on_stuck: self.stopping.on_stuck,
             tainted: self.is_tainted(),
             was_here: self.was_here,
-            was_well: self.was_well,
+            was_well: self.stopping.was_well,
             overdue: self.in_flight.filter(|it| it.overdue_ms.is_none()).map(|in_flight| in_flight.resource),
             finding: self.finding(),
             record: match self.state {
@@ -224,7 +227,7 @@ impl Instance {
     fn enter(&mut self, state: State, cx: &Context<'_>, effects: &mut dyn Effects) {
         if self.state != state {
             (self.state, self.since_ms) = (state, cx.now_ms);
-            self.was_well &= matches!(state, State::Stopping | State::Stuck);
+            self.stopping.was_well &= matches!(state, State::Stopping | State::Stuck);
             // A probe or a check would describe the state before.
             self.in_flight.take_if(|in_flight| in_flight.operation.only_reads());
             effects.log(ServiceEvent::State(self.spec.id, cx.me, state));
@@ -233,7 +236,7 @@ impl Instance {
 
     /// Begins to stop the resources: all of them, or for a restart those from `restart_from` on.
     pub fn stop(&mut self, restart_from: Option<u8>, cx: &Context<'_>, effects: &mut dyn Effects) {
-        self.restart_from = restart_from;
+        self.stopping.restart_from = restart_from;
         if matches!(self.state, State::Found | State::Starting | State::Running) {
             if self.finding().is_some_and(|finding| finding.exclusive) {
                 // Its users may be daemons that no probe finds.
@@ -254,8 +257,23 @@ impl Instance {
         }
     }
 
-    /// Rule S4: an operation is not to blame for a time in which the machine stood still.
+    /// The view's configuration has this definition. `has_run`: some member has run the service under it (rule S3).
+    pub fn note_current(&mut self, has_run: impl FnOnce() -> bool) {
+        self.is_forgotten = false;
+        if !self.untried.is_empty() && has_run() {
+            self.untried = ResourceSet::EMPTY;
+        }
+    }
+
+    /// The view's configuration does not have it. `forget`: an operator has given up on its scripts (rule S8).
+    pub fn note_outdated(&mut self, forget: bool) {
+        self.is_forgotten |= forget;
+    }
+
+    /// Rule S4: an operation is not to blame for a time in which the machine stood still. Nor does that time end a
+    /// taint, since a clock that has jumped looks the same.
     pub fn discount_stall(&mut self, ms: u64) {
+        self.fault_ms = self.fault_ms.map(|fault_ms| fault_ms + ms);
         if let Some(in_flight) = &mut self.in_flight {
             in_flight.excused |= ms >= STANDSTILL_MS;
             in_flight.overdue_ms = in_flight.overdue_ms.map(|at_ms| at_ms + ms);
@@ -263,6 +281,10 @@ impl Instance {
     }
 
     // ---- disk faults ------------------------------------------------------------------------------------------------
+
+    pub fn fault_ms(&self) -> Option<u64> {
+        self.fault_ms
+    }
 
     pub fn is_tainted(&self) -> bool {
         self.fault_ms.is_some()
@@ -282,9 +304,9 @@ impl Instance {
     /// The end of a stop that is not reported yet. An unmount also succeeds if its writes have failed, and the path
     /// may have gone only a moment ago. So the disks have to answer first, or to fail.
     pub fn unconfirmed_stop_ms(&self) -> Option<u64> {
-        let has_stopped = self.state == State::Stopping && self.held.is_empty() && self.restart_from.is_none();
+        let has_stopped = self.state == State::Stopping && self.held.is_empty() && self.stopping.restart_from.is_none();
         (has_stopped && self.may_have_written() && self.spec.may_write() && !self.is_tainted())
-            .then_some(self.stopped_ms)
+            .then_some(self.stopping.ended_ms)
     }
 
     // ---- requests and duties ----------------------------------------------------------------------------------------
@@ -315,7 +337,7 @@ impl Instance {
     /// Rule V3: an operator has caused the next stop, and decides whether it may reset the node.
     pub fn leave_to_operator(&mut self, force: bool) {
         if self.is_owned() || (force && self.state == State::Stuck) {
-            self.on_stuck = if force { OnStuck::Reset } else { OnStuck::Ask };
+            self.stopping.on_stuck = if force { OnStuck::Reset } else { OnStuck::Ask };
         }
     }
 
@@ -335,7 +357,7 @@ impl Instance {
         let (is_fit, is_certain) = (report.obstacle.is_none(), report.is_certain());
         match (duty, self.state) {
             (Duty::Stop, _) if is_certain => {
-                self.was_well |= self.state == State::Running && is_fit;
+                self.stopping.was_well |= self.state == State::Running && is_fit;
                 self.stop(None, cx, effects);
             }
             (Duty::StandBy, State::Found) if is_certain && !self.is_owned() && !self.has_swept => {
@@ -350,7 +372,7 @@ impl Instance {
             (Duty::Run, State::Running) => {
                 // During a move the owner keeps this duty until the target has probed the service.
                 if cx.view.directives.of(self.spec.id).moved_to.is_none_or(|node| node == cx.me) {
-                    self.on_stuck = OnStuck::ResetOnce;
+                    self.stopping.on_stuck = OnStuck::ResetOnce;
                 }
                 if cx.now_ms - self.since_ms >= self.spec.restart_window_ms.into() {
                     self.history = History::default();
@@ -368,7 +390,9 @@ impl Instance {
         match self.state {
             _ if self.is_busy() => {}
             State::Starting if self.started == self.spec.all() => self.enter(State::Running, cx, effects),
-            State::Stopping if self.restart_from.is_some_and(is_down_to) => self.enter(State::Starting, cx, effects),
+            State::Stopping if self.stopping.restart_from.is_some_and(is_down_to) => {
+                self.enter(State::Starting, cx, effects)
+            }
             State::Stopping if self.held.is_empty() && self.unconfirmed_stop_ms().is_none_or(is_confirmed) => {
                 // The pause begins only now. Otherwise a slow stop would use it up, and the service would never move.
                 let end_ms = cx.now_ms + u64::from(self.history.pause_ms());
@@ -377,7 +401,7 @@ impl Instance {
                     (self.history.last, self.has_swept) = (None, true);
                 }
                 self.probes = Probes::after_stop(cx.now_ms);
-                self.on_stuck = OnStuck::ResetOnce;
+                self.stopping.on_stuck = OnStuck::ResetOnce;
                 self.enter(State::Stopped, cx, effects);
             }
             _ => {}

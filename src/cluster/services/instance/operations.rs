@@ -9,7 +9,7 @@ use crate::cluster::trace::ServiceEvent;
 
 /// Pause before a failed stop is repeated.
 const STOP_RETRY_MS: u64 = 1_000;
-/// The same while a view may call the stop off. The second attempt begins with SIGKILL.
+/// That pause while a view may call the stop off. The second attempt begins with SIGKILL.
 const PIN_WAIT_MS: u64 = 5_000;
 /// The agent has ended an operation this long after its time limit, unless it makes progress.
 const OVERDUE_MS: u64 = 2_000;
@@ -99,7 +99,8 @@ impl Instance {
         self.due_ms[index] = match self.state {
             State::Starting | State::Running => cx.now_ms + u64::from(self.spec.resources[index].check_ms),
             _ if operation == Operation::Stop && failure.is_some() => {
-                cx.now_ms + if self.was_well && self.state != State::Stuck { PIN_WAIT_MS } else { STOP_RETRY_MS }
+                cx.now_ms
+                    + if self.stopping.was_well && self.state != State::Stuck { PIN_WAIT_MS } else { STOP_RETRY_MS }
             }
             _ => 0,
         };
@@ -114,7 +115,7 @@ impl Instance {
             }
             (Operation::Stop, None) => {
                 self.held.set(index, false);
-                self.stopped_ms = cx.now_ms;
+                self.stopping.ended_ms = cx.now_ms;
                 if self.state == State::Stuck {
                     self.enter(State::Stopping, cx, effects);
                 }
@@ -174,7 +175,7 @@ impl Instance {
             // A start now would run the old program.
             Operation::Check if failure.fault == Fault::Upgrading => {}
             Operation::Check if failure.fault == Fault::Upgraded => {
-                (self.was_well, self.on_stuck) = (true, OnStuck::Ask);
+                (self.stopping.was_well, self.stopping.on_stuck) = (true, OnStuck::Ask);
                 self.stop(Some(failure.resource), cx, effects);
             }
             Operation::Check if history.restarts < self.spec.restarts => {
