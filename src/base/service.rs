@@ -272,7 +272,7 @@ pub enum OnStuck {
     Reset,
 }
 
-/// What the probes of a node have found of a service that it was not ordered to run (rule S2).
+/// The resources of a service that are active on a node which was not ordered to run it (rule S2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Finding {
     /// The first exclusive resource that was found, or else the first one.

@@ -25,7 +25,7 @@ const ALERT_MS: u64 = 500;
 const REQUESTS: usize = 4;
 const ANSWER_WITHIN: Duration = Duration::from_millis(150);
 
-/// What the configuration says about the clients' network.
+/// The clients' network according to the configuration.
 #[derive(Clone, PartialEq, Eq)]
 struct Clients {
     /// The first address of a service, and its `interface`.
@@ -34,7 +34,7 @@ struct Clients {
     own: Option<IpAddr>,
 }
 
-/// What has pointed to the clients' interface, the weakest first.
+/// The evidence for the clients' interface, the weakest first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Clue {
     Cluster,

@@ -162,7 +162,7 @@ impl<'a> Import<'a> {
         Ok(())
     }
 
-    /// What the check says about the text so far: the offset of each refused line, and the reason.
+    /// The check's refusals of the text so far: the offset of each refused line, and the reason.
     fn mistakes(&self) -> Vec<(usize, String)> {
         let offset = |line: usize| self.out.split_inclusive('\n').take(line - 1).map(str::len).sum();
         let mistakes = text::review(&self.out, |_| None, &|_, _| ()).cluster.err().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What an OCF resource agent says about itself, and what follows from that for a resource.
+//! The meta-data of an OCF resource agent, and its consequences for a resource.
 
 use std::string::String;
 use std::vec::Vec;

@@ -129,7 +129,7 @@ pub enum Kind {
     Requires(Required),
 }
 
-/// What a service can require of its node (rule S10).
+/// A mount or a unit that a service requires of its node (rule S10).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Required {
     /// A mounted file system.

@@ -159,7 +159,7 @@ pub fn addresses_where(most: usize, test: &dyn Fn(&Assigned) -> bool) -> io::Res
 
 /// A unicast route.
 pub struct Route {
-    /// It is a default route of the main table.
+    /// True for a default route of the main table.
     pub is_default: bool,
     /// Index of its interface; `None` if it has several.
     pub index: Option<u32>,

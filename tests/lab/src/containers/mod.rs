@@ -106,7 +106,7 @@ impl Containers {
         self.shell_within(id, line, ANSWER_WITHIN)
     }
 
-    /// The same for a command that takes longer.
+    /// Like [`Self::shell`], for a command that takes longer.
     pub fn shell_within(&self, id: u8, line: &str, within: Duration) -> Result<String> {
         let output = self.enter(id, line, within)?;
         let text = console::text(&[output.stdout, output.stderr].concat());

@@ -99,7 +99,7 @@ pub(super) struct Machine {
     pub passed_ms: Option<u64>,
     /// The heuristics are being run out of turn.
     pub asking: bool,
-    /// What a test of its cable to the clients would show if there is a router.
+    /// The grade that its cable to the clients would get if there is a router.
     pub cable: Grade,
     /// The last result of that test, and the boot that has got it. `None` while one is running.
     pub uplink: Option<(Grade, u32)>,

@@ -88,7 +88,7 @@ struct Case<'a> {
     lines: &'a str,
 }
 
-/// What a case has cost.
+/// The harm that a case has done.
 struct Cost {
     resets: u32,
     /// The client's longest time without an answer; `None` if it gets none at the end.

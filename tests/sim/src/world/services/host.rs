@@ -38,7 +38,7 @@ pub(super) struct Job {
     /// When it ends unless it hangs.
     ready: Micros,
     deadline: Micros,
-    /// The same by the machine's clock.
+    /// The deadline by the machine's clock.
     deadline_ms: u64,
 }
 
