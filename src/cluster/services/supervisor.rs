@@ -21,6 +21,8 @@ pub(super) struct Supervisor {
     config_version: u32,
     /// The taint of services that a configuration has changed or removed. New ones may have their disks.
     pub outdated_fault_ms: Option<u64>,
+    /// How long that taint lasts: the longest time of those services.
+    outdated_taint_ms: u64,
     /// Since when this node has held services without a lease.
     unleased_since_ms: Option<u64>,
 }
@@ -57,7 +59,7 @@ impl Supervisor {
             }
             instance.poll(duty, obstacle(instance, system, cx), cx, effects);
         }
-        let is_over = |fault_ms: u64| cx.now_ms >= fault_ms + cx.timing.disk_fault_delay_ms();
+        let is_over = |fault_ms: u64| cx.now_ms >= fault_ms + self.outdated_taint_ms;
         let fault_ms =
             self.outdated_fault_ms.map(|fault_ms| if cx.lost_disks.is_empty() { fault_ms } else { cx.now_ms });
         self.outdated_fault_ms = fault_ms.filter(|fault_ms| !is_over(*fault_ms));
@@ -85,8 +87,10 @@ impl Supervisor {
             return;
         }
         let has_ended = |instance: &Instance| is_outdated(instance, cx) && !instance.state().holds();
-        let ended = self.instances.iter().filter(|instance| has_ended(instance));
-        let fault_ms = ended.map(Instance::fault_ms).fold(self.outdated_fault_ms, Option::max);
+        let ended = || self.instances.iter().filter(|instance| has_ended(instance) && instance.is_tainted());
+        let fault_ms = ended().map(Instance::fault_ms).fold(self.outdated_fault_ms, Option::max);
+        let before_ms = self.outdated_fault_ms.map_or(0, |_| self.outdated_taint_ms);
+        self.outdated_taint_ms = ended().map(|it| it.spec.taint_ms(&cx.timing)).fold(before_ms, u64::max);
         self.outdated_fault_ms = fault_ms;
         self.instances.retain(|it| it.state().holds() || cx.specs.iter().any(|spec| spec.id == it.spec.id));
         for spec in cx.specs {

@@ -373,6 +373,7 @@ macro_rules! each_directed_scenario {
             v7_node_that_leaves_with_the_taint_of_a_removed_service_is_drained,
             v7_changed_service_inherits_the_taint,
             v7_renamed_service_keeps_its_taint_while_it_waits,
+            v7_taint_of_a_removed_service_lasts_its_window,
             v7_stop_waits_for_an_answer_of_each_disk,
             v7_service_is_not_held_up_by_a_drained_node,
             v7_services_are_not_held_up_by_two_taints,

@@ -313,9 +313,10 @@ pub(super) fn v7_changed_service_inherits_the_taint() {
     check_taint_lasts(&mut world, 25 * S);
 }
 
-/// The service gets a new name, and waits for a removed one until the disk fault delay is over. Its own taint is longer.
+/// The service gets a new name and a longer window, and waits for a removed one until the old taints have ended.
 pub(super) fn v7_renamed_service_keeps_its_taint_while_it_waits() {
-    let mut world = running(&[patient(web(&[2, 3])), ServiceSpec { restart_window_ms: 1000, ..db(&[2]) }]);
+    let brief = |spec| ServiceSpec { restart_window_ms: 1000, ..spec };
+    let mut world = running(&[brief(web(&[2, 3])), brief(db(&[2]))]);
     short_outage(&mut world);
     world.add_defect(Defect::Fails(Stop), set(&[2]), DB_ADDRESS - 1, 45 * S);
     let renamed = patient(ServiceSpec { id: quorate::base::ServiceId(9), ..web(&[3, 2]) });
@@ -403,4 +404,15 @@ pub(super) fn v7_mount_by_hand_does_not_get_around_a_taint() {
     world.request_service(node(1), request(Verb::Start, 0));
     wait(&mut world, 15 * S);
     assert_eq!(world.holders_of(DAEMON), set(&[]));
+}
+
+/// A service is removed long after the disk fault delay, and added again with a preference for another node.
+pub(super) fn v7_taint_of_a_removed_service_lasts_its_window() {
+    let mut world = running(&[patient(web(&[2, 3]))]);
+    short_outage(&mut world);
+    wait(&mut world, 40 * S);
+    reconfigure(&mut world, |settings| settings.services.clear());
+    wait(&mut world, 5 * S);
+    reconfigure(&mut world, |settings| settings.services.extend([patient(web(&[3, 2]))]));
+    arrives(&mut world, 2);
 }
