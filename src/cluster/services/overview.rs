@@ -176,10 +176,10 @@ impl Overview<'_> {
         }
     }
 
-    /// Could another node run the service once this one is fenced?
-    fn has_heir(&self, service: usize, node: NodeId) -> bool {
+    /// Could one of the `candidates` run the service once this node is fenced?
+    fn has_heir(&self, service: usize, node: NodeId, candidates: NodeSet) -> bool {
         let others = |nodes: NodeSet| nodes.without(NodeSet::of(node));
-        self.best_among(service, may_start(others(self.view.members), others(self.tainted(service)))).is_some()
+        self.best_among(service, may_start(others(candidates), others(self.tainted(service)))).is_some()
             && others(self.stuck_strays(service)).is_empty()
     }
 
@@ -189,7 +189,8 @@ impl Overview<'_> {
             let ServiceReport { state, give_ups, .. } = self.report(*other, node);
             let is_restarting = matches!(state, State::Starting | State::Stopping) && give_ups == 0;
             let works = (state == State::Running || is_restarting) && !self.is_stranded(*other, node);
-            self.directive(*other).flags.contains(Flags::FROZEN) || (works && !self.has_heir(*other, node))
+            let untroubled = self.view.members.iter().filter(|heir| self.report(*other, *heir).give_ups == 0).collect();
+            self.directive(*other).flags.contains(Flags::FROZEN) || (works && !self.has_heir(*other, node, untroubled))
         };
         self.others_on(service, node).find(would_be_lost).map(|other| self.specs[other].id)
     }
@@ -225,7 +226,7 @@ impl Overview<'_> {
 
     /// Why the node on which the service is stranded is not reset. `None` if a reset would help.
     pub fn kept(&self, service: usize, node: NodeId) -> Option<TaintedNotReset> {
-        if !self.has_heir(service, node) {
+        if !self.has_heir(service, node, self.view.members) {
             Some(TaintedNotReset::NoHeir)
         } else if self.directive(service).flags.contains(Flags::FAULT_RESET_USED) {
             Some(TaintedNotReset::ResetUsed)

@@ -294,7 +294,9 @@ fn has_better_place(service: usize, owner: NodeId, overview: &Overview<'_>) -> b
     let preferred = is_better && spec.rank(best) < spec.rank(owner) && overview.report(service, best).give_ups == 0;
     // A start may be a long repair, which the next node would begin anew.
     let is_starting = overview.report(service, owner).state == State::Starting;
-    yields || moved_to.map_or(spec.failback && preferred && !is_starting, |node| node == best)
+    // A node forgets its failures when it is reset. If the service failed there again, no second reset would rescue it.
+    let was_rescued = flags.intersects(Flags::RESET_USED | Flags::FAULT_RESET_USED);
+    yields || moved_to.map_or(spec.failback && !was_rescued && preferred && !is_starting, |node| node == best)
 }
 
 /// Rule V3: the reset of a node that cannot stop one of the `troubled` services.

@@ -449,3 +449,24 @@ pub(super) fn place_upgrade_is_no_failure() {
     wait(&mut world, 10 * S);
     assert!(times(&world, Start, DAEMON).len() > 1 && times(&world, Stop, MOUNT).is_empty());
 }
+
+/// S3: the preferred node can neither start nor stop the mount, and forgets that by its reset.
+pub(super) fn s3_failback_does_not_undo_a_reset() {
+    let mut world = running(&[ServiceSpec { failback: true, ..web(&[2, 3]) }]);
+    [Start, Stop].into_iter().for_each(|it| world.add_defect(Defect::Fails(it), set(&[2]), MOUNT, FOREVER));
+    world.end_resource(MOUNT);
+    arrives(&mut world, 3);
+    reach(&mut world, "the node is back", |world| world.all_in(set(&[1, 2, 3])));
+    stays(&mut world, 90 * S);
+}
+
+/// S3: a healthy service is not given up for a node on which it has failed.
+pub(super) fn s3_node_that_gave_up_is_no_heir() {
+    let mut world = booting(Options::calm(3, true), &[web(&[2, 3]), db(&[3, 2])]);
+    world.add_defect(Defect::Fails(Start), set(&[3]), DB_DAEMON, FOREVER);
+    wait(&mut world, 60 * S);
+    assert_eq!(world.answering(DB_ADDRESS), set(&[2]), "not reached: the second service on node 2");
+    wedge(&mut world);
+    expect_resets(&mut world, 0);
+    assert!(!stops_on(&world, 2).contains(&DB_ADDRESS));
+}

@@ -416,3 +416,14 @@ pub(super) fn v7_taint_of_a_removed_service_lasts_its_window() {
     reconfigure(&mut world, |settings| settings.services.extend([patient(web(&[3, 2]))]));
     arrives(&mut world, 2);
 }
+
+/// The preferred node's path might fail again under load, and no second reset would be allowed yet.
+pub(super) fn v7_failback_does_not_undo_a_reset() {
+    let mut world = running(&[patient(ServiceSpec { failback: true, ..web(&[2, 3]) })]);
+    world.keep_off(node(2));
+    world.unplug_disk(node(2), 0, true);
+    fails_over(&mut world);
+    world.unplug_disk(node(2), 0, false);
+    world.power_on(node(2), 0);
+    stays(&mut world, 90 * S);
+}
