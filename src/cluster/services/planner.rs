@@ -205,18 +205,27 @@ fn decide(
         // Rule S3: nobody needs this move. Without the pin the same fail-back would follow at once.
         return Decision { order: Order::Keep, request: Some((Verb::Pin, service, holder)) };
     }
-    let has_old_config = |node| report(node).obstacle == Some(Obstacle::OldConfig);
     let has_better_place = cx.may_amend && evicting.is_empty() && has_better_place(service, holder, overview);
     let lasting_trouble = lasting_trouble && bound_to.is_none();
     let should_move = unwanted || lasting_trouble || has_better_place || evicting.contains(holder);
-    if flags.contains(Flags::STOPPED) || (should_move && !tainted) {
-        // Rule V7: on a tainted node a stop would gain nothing, since no other node could start the service.
+    // Rule V7: on a tainted node a stop would gain nothing, since no other node could start the service. One that waits
+    // there for a restart which is not allowed is down anyway, and its stop lets the node be evicted.
+    let waits_in_vain = unwanted && state == State::Starting;
+    if flags.contains(Flags::STOPPED) || (should_move && !tainted) || waits_in_vain {
         Order::Stop.into()
-    } else if unwanted || cx.view.members.iter().any(has_old_config) {
-        // Rule V2: that member may hold these resources under an earlier definition.
-        Order::Keep.into()
     } else {
-        Order::Run(holder).into()
+        stay(service, holder, overview).into()
+    }
+}
+
+/// The order for a service that stays on this node. It lets the node restart the service, if that is allowed.
+fn stay(service: usize, owner: NodeId, overview: &Overview<'_>) -> Order {
+    let is_stopped = overview.directive(service).flags.contains(Flags::STOPPED);
+    // Rule V2: that member may hold these resources under an earlier definition.
+    let has_old_config = |node| overview.report(service, node).obstacle == Some(Obstacle::OldConfig);
+    match is_stopped || overview.barred(service, owner).is_some() || overview.view.members.iter().any(has_old_config) {
+        true => Order::Keep,
+        false => Order::Run(owner),
     }
 }
 
@@ -231,7 +240,9 @@ fn is_stopped_locally(service: usize, overview: &Overview<'_>) -> bool {
 fn end_conflict(service: usize, first: NodeId, overview: &Overview<'_>) -> Decision {
     let is_certain = |node: &NodeId| overview.report(service, *node).finding.is_none_or(|it| it.confirmed);
     if overview.owners(service).iter().filter(is_certain).count() < 2 {
-        Order::Keep.into()
+        // Rule S2: a finding that is not confirmed yet does not keep the owner from a restart.
+        let owner = overview.owners(service).iter().find(|node| overview.report(service, *node).finding.is_none());
+        owner.map_or(Order::Keep, |owner| stay(service, owner, overview)).into()
     } else if overview.directive(service).flags.contains(Flags::CONFLICT) {
         Order::Stop.into()
     } else {

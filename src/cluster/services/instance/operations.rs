@@ -174,6 +174,8 @@ impl Instance {
             }
             // A start now would run the old program.
             Operation::Check if failure.fault == Fault::Upgrading => {}
+            // Nothing could start the new one.
+            Operation::Check if failure.fault == Fault::Upgraded && self.duty != Duty::Run => {}
             Operation::Check if failure.fault == Fault::Upgraded => {
                 (self.stopping.was_well, self.stopping.on_stuck) = (true, OnStuck::Ask);
                 self.stop(Some(failure.resource), cx, effects);

@@ -74,12 +74,9 @@ pub(super) fn s2_mount_behind_a_hung_probe_is_a_conflict() {
 
 /// S2: a mount that was seen once stops nothing while its probe fails.
 pub(super) fn s2_failed_probe_confirms_no_conflict() {
-    let mut world = running(&[web(&[2, 3])]);
-    command(&mut world, Verb::Start, 0);
-    world.add_defect(Defect::SaysRunning, set(&[3]), MOUNT, 500 * MS);
-    wait(&mut world, 500 * MS);
-    world.add_defect(Defect::Fails(Probe), set(&[3]), MOUNT, 10 * S);
+    let mut world = with_unconfirmed_mount(&[2, 3]);
     stays(&mut world, 40 * S);
+    assert!(stops_on(&world, 2).is_empty());
 }
 
 /// S2, V7: a daemon without a mount may have written, so the service cannot be started elsewhere after a disk fault.
@@ -469,4 +466,35 @@ pub(super) fn s3_node_that_gave_up_is_no_heir() {
     wedge(&mut world);
     expect_resets(&mut world, 0);
     assert!(!stops_on(&world, 2).contains(&DB_ADDRESS));
+}
+
+/// S2: a mount was seen once on a standby, whose probes then fail. The owner's daemon crashes.
+pub(super) fn s2_unconfirmed_finding_bars_no_restart() {
+    let mut world = with_unconfirmed_mount(&[2, 3]);
+    world.end_resource(DAEMON);
+    wait(&mut world, 5 * S);
+    assert_eq!((times(&world, Start, DAEMON).len(), world.answering(ADDRESS)), (2, set(&[2])));
+}
+
+/// Node 3 has seen the mount once, and its probes have failed since.
+fn with_unconfirmed_mount(nodes: &[u8]) -> World {
+    let mut world = running(&[web(nodes)]);
+    command(&mut world, Verb::Start, 0);
+    world.add_defect(Defect::SaysRunning, set(&[3]), MOUNT, 500 * MS);
+    wait(&mut world, 500 * MS);
+    world.add_defect(Defect::Fails(Probe), set(&[3]), MOUNT, FOREVER);
+    wait(&mut world, 5 * S);
+    world
+}
+
+/// No view can be activated, so the old program is better than none.
+pub(super) fn place_upgrade_stops_nothing_that_cannot_start() {
+    let specs = [ServiceSpec { disks: DiskSet::of(0), ..web(&[2, 3]) }];
+    let mut world = running_in(Options { data_disks: 2, ..Options::calm(3, true) }, &specs);
+    (1..=3).for_each(|id| world.unplug_disk(node(id), 1, true));
+    wait(&mut world, 10 * S);
+    world.power_off(node(3));
+    wait(&mut world, 30 * S);
+    world.add_defect(Defect::CheckSays(Fault::Upgraded), set(&[2]), DAEMON, FOREVER);
+    stays(&mut world, 30 * S);
 }

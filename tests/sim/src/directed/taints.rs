@@ -427,3 +427,14 @@ pub(super) fn v7_failback_does_not_undo_a_reset() {
     world.power_on(node(2), 0);
     stays(&mut world, 90 * S);
 }
+
+/// After an outage of all disks the owner is drained, and keeps its service. Then the daemon crashes.
+pub(super) fn v7_crash_on_a_drained_node_ends_in_a_failover() {
+    let mut world = running(&[patient(web(&[2, 3]))]);
+    (1..=3).for_each(|id| world.hang_disk(node(id), 0, world.now() + 7 * S));
+    wait(&mut world, 15 * S);
+    command(&mut world, Verb::Drain, 2);
+    stays(&mut world, 5 * S);
+    world.end_resource(DAEMON);
+    fails_over(&mut world);
+}
