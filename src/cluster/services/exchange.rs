@@ -185,7 +185,8 @@ impl Services {
         self.learn_from_reports(cx);
         // With other members, a new plan waits for their reports. A node that is alone makes at most a few in a row.
         for _ in 0..PLANS_MAX {
-            self.supervisor.poll(&self.plan, self.system, cx, effects);
+            let overview = Overview { view: cx.view, specs: cx.specs, reports: &self.reports, plan: self.plan };
+            self.supervisor.poll(&overview, self.system, cx, effects);
             self.update_report(cx);
             let overview = Overview { view: cx.view, specs: cx.specs, reports: &self.reports, plan: self.plan };
             self.first_start =

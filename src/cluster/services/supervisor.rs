@@ -4,10 +4,11 @@ use heapless::Vec;
 
 use super::context::{Context, Effects};
 use super::instance::{Duty, Instance};
+use super::overview::Overview;
 use super::spec::ServiceSpec;
 use crate::base::directives::Flags;
 use crate::base::limits::SERVICES_MAX;
-use crate::base::service::{Obstacle, Order, Plan, Record, ServiceReport, State};
+use crate::base::service::{Obstacle, Order, Record, ServiceReport, State};
 use crate::base::{ResourceSet, ServiceId};
 use crate::cluster::event::System;
 use crate::cluster::trace::ServiceEvent;
@@ -37,18 +38,22 @@ impl Supervisor {
     }
 
     /// Advances every service.
-    pub fn poll(&mut self, plan: &Plan, system: System, cx: &Context<'_>, effects: &mut dyn Effects) {
+    pub fn poll(&mut self, overview: &Overview<'_>, system: System, cx: &Context<'_>, effects: &mut dyn Effects) {
         let abandons = self.poll_lease(cx, effects);
         for instance in &mut self.instances {
             // `None` if the view's configuration has changed or removed the service.
-            let order =
-                cx.specs.iter().position(|spec| spec.is_unchanged(&instance.spec)).map(|index| plan.orders[index]);
+            let service = cx.specs.iter().position(|spec| spec.is_unchanged(&instance.spec));
+            let order = service.map(|service| overview.plan.orders[service]);
+            // Rule S2: beside a healthy owner a stray gets one attempt. It gets more when it bars a fail-over.
+            let is_in_the_way =
+                |service| overview.stuck_strays(service).contains(cx.me) && overview.needs_a_place(service);
             let duty = match order {
                 _ if system == System::ShuttingDown || instance.stopped_here => Duty::Stop,
                 _ if is_frozen(instance.spec.id, cx) => Duty::Freeze,
                 _ if abandons => Duty::Stop,
                 None | Some(Order::Stop) => Duty::Stop,
                 Some(Order::Run(owner)) if owner == cx.me && cx.may_start() => Duty::Run,
+                Some(Order::Run(owner)) if owner != cx.me && service.is_some_and(is_in_the_way) => Duty::Stop,
                 Some(Order::Run(owner)) if owner != cx.me => Duty::StandBy,
                 Some(Order::Run(_) | Order::Keep) => Duty::Keep,
             };

@@ -96,8 +96,11 @@ impl Instance {
             self.taint(cx, effects);
         }
         let index = usize::from(resource);
+        let check_ms = self.spec.resources[index].check_ms;
         self.due_ms[index] = match self.state {
-            State::Starting | State::Running => cx.now_ms + u64::from(self.spec.resources[index].check_ms),
+            // A fault that is over must not look like a lasting one, which moves the service after `io_timeout_ms`.
+            State::Running if failure.is_some() => cx.now_ms + u64::from(check_ms.min(cx.timing.io_timeout_ms / 4)),
+            State::Starting | State::Running => cx.now_ms + u64::from(check_ms),
             _ if operation == Operation::Stop && failure.is_some() => {
                 cx.now_ms
                     + if self.stopping.was_well && self.state != State::Stuck { PIN_WAIT_MS } else { STOP_RETRY_MS }

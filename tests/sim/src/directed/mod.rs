@@ -421,6 +421,8 @@ macro_rules! each_directed_scenario {
             s7_tie_delays_neither_a_death_nor_an_operator,
             s8_stuck_definition_blocks_only_what_it_may_hold,
             s8_address_of_a_stuck_definition_waits,
+            place_blip_of_all_links_moves_nothing,
+            s2_failed_stop_of_a_stray_bars_no_failover,
             place_upgrade_stops_nothing_that_cannot_start,
             s2_unconfirmed_finding_bars_no_restart,
             s3_node_that_gave_up_is_no_heir,

@@ -498,3 +498,28 @@ pub(super) fn place_upgrade_stops_nothing_that_cannot_start() {
     world.add_defect(Defect::CheckSays(Fault::Upgraded), set(&[2]), DAEMON, FOREVER);
     stays(&mut world, 30 * S);
 }
+
+/// S2: one stop of a stray has failed, long ago. It is tried again when the owner loses its disk or its link.
+pub(super) fn s2_failed_stop_of_a_stray_bars_no_failover() {
+    let mut world = running(&[web(&[2, 3])]);
+    world.start_by_hand(node(3), DAEMON);
+    world.add_defect(Defect::Fails(Stop), set(&[3]), DAEMON, 40 * S);
+    wait(&mut world, 90 * S);
+    let mut other = world.clone();
+    world.add_defect(Defect::NoLink, set(&[2]), ADDRESS, FOREVER);
+    arrives(&mut world, 3);
+    other.unplug_disk(node(2), 0, true);
+    wait(&mut other, 30 * S);
+    arrives(&mut other, 3);
+}
+
+/// All links are down for a moment, and the address is checked only every 10 s.
+pub(super) fn place_blip_of_all_links_moves_nothing() {
+    let mut spec = web(&[2, 3]);
+    spec.resources[ADDRESS as usize].check_ms = 10_000;
+    let mut world = running(&[spec]);
+    let checks = times(&world, Check, ADDRESS).len();
+    reach(&mut world, "a check has begun", |world| times(world, Check, ADDRESS).len() > checks);
+    world.add_defect(Defect::NoLink, set(&[1, 2, 3]), ADDRESS, 100 * MS);
+    stays(&mut world, 40 * S);
+}
