@@ -523,3 +523,107 @@ pub(super) fn place_blip_of_all_links_moves_nothing() {
     world.add_defect(Defect::NoLink, set(&[1, 2, 3]), ADDRESS, 100 * MS);
     stays(&mut world, 40 * S);
 }
+
+/// S2: a probe that fails does not show that a mount is gone.
+pub(super) fn s2_failed_probe_clears_no_finding() {
+    let mut world = running(&[web(&[2, 3])]);
+    command(&mut world, Verb::Stop, 0);
+    world.start_by_hand(node(3), MOUNT);
+    wait(&mut world, 35 * S);
+    world.add_defect(Defect::Fails(Probe), set(&[3]), MOUNT, FOREVER);
+    command(&mut world, Verb::Start, 0);
+    wait(&mut world, 20 * S);
+    assert_eq!(world.holders_of(MOUNT), set(&[3]));
+}
+
+/// V4: a mount that was found may have users that no probe finds.
+pub(super) fn s2_conflict_stops_the_daemons_behind_a_mount() {
+    let mut world = running(&[web(&[2, 3])]);
+    world.start_by_hand(node(3), MOUNT);
+    wait(&mut world, 35 * S);
+    assert_eq!(stops_on(&world, 3), [ADDRESS, DAEMON, MOUNT, GROUP]);
+}
+
+/// The first service without its disk.
+fn daemon_and_address(nodes: &[u8]) -> ServiceSpec {
+    ServiceSpec { nodes: web(nodes).nodes, ..service_spec(WEB, DAEMON..ADDRESS + 1) }
+}
+
+/// S2: a stray does not become the service while another node has one too.
+pub(super) fn s2_one_of_two_strays_is_not_adopted() {
+    let mut world = running(&[daemon_and_address(&[2, 3])]);
+    command(&mut world, Verb::Stop, 0);
+    wait(&mut world, 5 * S);
+    [2, 3].into_iter().for_each(|id| world.start_by_hand(node(id), DAEMON));
+    world.add_defect(Defect::Slow, set(&[3]), DAEMON, FOREVER);
+    command(&mut world, Verb::Start, 0);
+    reach(&mut world, "a start", |world| times(world, Start, DAEMON).len() > 1);
+    assert_eq!(world.holders_of(DAEMON).count(), 1);
+}
+
+/// S2, V7: a disk fault under a stray does not tie the service to that node.
+pub(super) fn s2_stray_beside_an_owner_takes_no_taint() {
+    let mut world = running(&[daemon_and_address(&[2, 3, 1])]);
+    world.add_defect(Defect::SaysRunning, set(&[3]), DAEMON, FOREVER);
+    wait(&mut world, 70 * S);
+    for unplugged in [true, false] {
+        world.unplug_disk(node(3), 0, unplugged);
+        wait(&mut world, 2 * S);
+    }
+    assert!(world.request_service(node(1), request(Verb::Move, 1)));
+}
+
+/// S3: no reset if the service could not start elsewhere anyway, or if no other node could prove the fence.
+pub(super) fn s3_no_reset_that_would_bring_nothing_back() {
+    let mut world = with_unconfirmed_mount(&[2, 3, 1]);
+    wedge(&mut world);
+    expect_resets(&mut world, 0);
+
+    let specs = [ServiceSpec { disks: DiskSet::of(0), ..web(&[2, 3]) }];
+    let mut world = running_in(Options { data_disks: 2, ..Options::calm(3, true) }, &specs);
+    [1, 3].into_iter().for_each(|id| world.unplug_disk(node(id), 1, true));
+    wait(&mut world, 10 * S);
+    wedge(&mut world);
+    expect_resets(&mut world, 0);
+}
+
+/// V3: a node dies while the order to reset is on its way. The others would have no quorum after that reset.
+pub(super) fn s3_late_order_does_not_cost_the_quorum() {
+    let mut world = running_in(Options { timing: TIMING, ..Options::calm(4, false) }, &[web(&[2, 3])]);
+    let leader = led_by(&world, node(1)).unwrap().coordinator().unwrap();
+    assert_eq!(leader, node(1), "not reached: a coordinator that is neither owner nor victim");
+    wedge(&mut world);
+    let mut rehearsal = world.clone();
+    pause_at(&mut rehearsal, leader, proposes);
+    world.run_to(rehearsal.now() - 2 * S);
+    world.power_off(node(4));
+    pause_at(&mut world, leader, proposes);
+    wait(&mut world, 2 * S);
+    world.resume(leader);
+    expect_resets(&mut world, 0);
+}
+
+/// V5: a node that joins cannot know when the last owner was fenced, so its lease may not have ended yet.
+pub(super) fn v5_node_that_joins_waits_before_it_adds_an_address() {
+    let spec = ServiceSpec { nodes: web(&[2]).nodes, ..service_spec(WEB, ADDRESS..ADDRESS + 1) };
+    let mut world = running(&[spec]);
+    world.power_off(node(2));
+    wait(&mut world, 20 * S);
+    world.power_on(node(2), 0);
+    reach(&mut world, "its gate is open", |world| world.gate_open(node(2)));
+    let lease_ends = world.now() + 2 * u64::from(world.options().timing.disk_interval_ms) * MS;
+    arrives(&mut world, 2);
+    assert!(times(&world, Start, ADDRESS)[1] >= lease_ends);
+}
+
+/// V5: an operator's word that a node is off is dropped when that node returns before a view has recorded it.
+pub(super) fn v5_take_over_does_not_outlast_the_return() {
+    let mut world = running(&[ServiceSpec { outside: true, ..web(&[2, 3]) }]);
+    world.power_off(node(2));
+    wait(&mut world, 20 * S);
+    world.lose_frames(node(3), |message| matches!(message, Message::Services(_)));
+    assert!(world.request_service(node(3), request(Verb::Ack, 2)), "not reached: a service that waits");
+    world.power_on(node(2), 0);
+    reach(&mut world, "the node is back", |world| world.all_in(set(&[1, 2, 3])));
+    assert!(world.request_service(node(3), request(Verb::Freeze, 0)), "the request is still pending");
+}
