@@ -106,16 +106,16 @@ impl World {
     /// Begins a test of the clients' network if the agent would. Without heuristics, a fault of the score hits that
     /// network instead.
     pub(super) fn test_uplink(&mut self, node: usize) {
+        let cable = if self.has_lost_a_link(node) { Grade::Down } else { self.machines[node].cable };
         let machine = &mut self.machines[node];
         let Some((core, (last, boot))) = machine.node.as_ref().zip(machine.uplink) else { return };
         let is_due = last < Grade::Unknown || boot != machine.boot || core.doubts_network();
         // With heuristics only the carrier counts.
-        let matters =
-            !self.options.heuristics || machine.cable == Grade::Down || (last, boot) == (Grade::Down, machine.boot);
+        let matters = !self.options.heuristics || cable == Grade::Down || (last, boot) == (Grade::Down, machine.boot);
         if !(matters && is_due) {
             return;
         }
-        let (grade, took) = match machine.cable {
+        let (grade, took) = match cable {
             Grade::Down => (Grade::Down, 500 * MS),
             _ if !self.options.router => (if machine.score == 0 { Grade::Down } else { Grade::Unknown }, 500 * MS),
             Grade::Good if !self.switch_silent && machine.score > 0 => (Grade::Good, 500 * MS),

@@ -218,7 +218,10 @@ impl World {
                     self.disks[disk].paths[node].gave_up = outcome == Outcome::Done;
                 }
             }
-            (Operation::Check, Outcome::Done) => _ = self.services.checked.insert(resource),
+            (Operation::Check, Outcome::Done) => {
+                host.reasons.passed(service, resource);
+                self.services.checked.insert(resource);
+            }
             (Operation::Stop, _) => _ = host.stuck.insert(resource),
             _ => {}
         }
@@ -230,7 +233,7 @@ impl World {
             && operation != Operation::Probe
             && fault != Fault::Upgrading
         {
-            host.reasons.failed(service, fault == Fault::NoLink || is_required(resource));
+            host.reasons.failed(service, (fault == Fault::NoLink || is_required(resource)).then_some(resource));
             self.count_service(format!("failed {operation:?}s").to_lowercase());
         }
         Some(Input::ResourceDone(op, outcome))

@@ -211,6 +211,11 @@ impl World {
         self.defects_of(node, defect).any(|(of, _)| of == resource)
     }
 
+    /// Has an incident taken the carrier from an address of this node? Its test of the clients' network sees that too.
+    pub(in crate::world) fn has_lost_a_link(&self, node: usize) -> bool {
+        self.has_incidents() && self.defects_of(node, Defect::NoLink).next().is_some()
+    }
+
     /// The resources that have this defect on the node, and since when.
     pub(super) fn defects_of(&self, node: usize, defect: Defect) -> impl Iterator<Item = (Resource, Micros)> {
         let here = self.services.defects.iter().filter(move |active| active.nodes.contains(node_id(node)));

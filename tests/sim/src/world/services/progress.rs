@@ -1,6 +1,6 @@
 //! MOVE: no service is stopped without a reason. L2: after all faults have ended, every service that can run does run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::base::directives::{Flags, ServiceRequest, Verb};
 use quorate::base::limits::DATA_DISKS_MAX;
@@ -9,9 +9,9 @@ use quorate::base::{DiskSet, NodeId, ServiceId, View, ViewId};
 use quorate::cluster::Node;
 use quorate::cluster::services::spec::ServiceSpec;
 
-use super::Call;
 use super::safety::{is_listed, rivals};
 use super::specs::resources_of;
+use super::{Call, Resource};
 use crate::queue::{MS, Micros, S};
 use crate::world::machine::Input;
 use crate::world::{World, node_id};
@@ -31,7 +31,8 @@ pub(super) struct Reasons {
     /// lasts, so only a start under another view ends a reason.
     by_service: BTreeMap<u16, Option<ViewId>>,
     view: Option<ViewId>,
-    was_unfit: bool,
+    /// The resources that lack a link or a requirement, until a check passes. They may cost their service the node.
+    unfit: BTreeSet<Resource>,
     /// When a data disk has last failed or been silent, or a resource has reported an I/O error.
     pub disk_fault: Option<Micros>,
     /// When each data disk last answered; `None` after an error.
@@ -43,10 +44,17 @@ impl Reasons {
         self.by_service.insert(service.0, self.view);
     }
 
-    /// A start, a check or a stop has failed. `lasts`: the node lacks something, and may lose the service later.
-    pub fn failed(&mut self, service: ServiceId, lasts: bool) {
-        self.was_unfit |= lasts;
+    /// A start, a check or a stop has failed. `lasting`: the resource, if the node lacks something for it.
+    pub fn failed(&mut self, service: ServiceId, lasting: Option<Resource>) {
+        self.unfit.extend(lasting);
         self.note(service);
+    }
+
+    /// A check has passed. An order that the fault has caused may still be on its way.
+    pub fn passed(&mut self, service: ServiceId, resource: Resource) {
+        if self.unfit.remove(&resource) {
+            self.note(service);
+        }
     }
 }
 
@@ -112,9 +120,10 @@ impl World {
         let (service, is_stray) = (spec.id, !self.machines[call.node.index()].host.owns(spec));
         let excused = is_stray || self.services.meddled || self.has_typed_stop(call.node, service);
         let host = &mut self.machines[call.node.index()].host;
+        let is_unfit = host.reasons.unfit.range(resources_of(spec)).next().is_some();
         match (call.operation, host.reasons.by_service.get(&service.0)) {
             (Operation::Start, Some(under)) if *under != Some(view) => _ = host.reasons.by_service.remove(&service.0),
-            (Operation::Stop, None) if !(excused || host.shutting_down || host.reasons.was_unfit) => {
+            (Operation::Stop, None) if !(excused || host.shutting_down || is_unfit) => {
                 self.fail_service("MOVE", format!("{} stops {service:?} without a reason", call.node));
             }
             _ => {}
