@@ -74,6 +74,8 @@ fn operate(resource: &dyn Resource, cx: &Context<'_>) {
         Operation::Start => resource.start(cx).map(|()| Outcome::Done),
         Operation::Check => resource.check(cx).map(|()| Outcome::Done),
         Operation::Stop => {
+            // A stop that succeeds clears the memory.
+            cx.remember(|memory| memory.resists_stops = true);
             mount::thaw_earlier(cx);
             resource.stop(cx).map(|()| if cx.memory().io_error { Outcome::DoneAfterIoError } else { Outcome::Done })
         }

@@ -94,7 +94,7 @@ pub fn running(processes: &[Pid], cx: &Context<'_>) -> Result<(), Fault> {
     let deleted = path.and_then(|path| path.strip_suffix(" (deleted)"));
     cx.remember(|memory| (memory.upgrade_ms, memory.program) = (None, deleted.or(path).map(digest)));
     match deleted {
-        Some(path) if is_packaged_daemon(path) && !is_installing() => {
+        Some(path) if is_packaged_daemon(path) && !is_installing() && !cx.memory().resists_stops => {
             Err(cx.fault(Fault::Upgraded, format_args!("{path} was replaced")))
         }
         _ => Ok(()),

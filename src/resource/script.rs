@@ -86,6 +86,30 @@ impl Scripted<'_> {
         Ok((stopped, signalled))
     }
 
+    /// Stops a daemon that `start` would leave as it is: one that has crashed, or one that uses the root disk.
+    fn clear_the_way(&self, cx: &Context<'_>) -> Result<(), Fault> {
+        let (Memory { active, started, .. }, task) = (cx.memory(), cx.task);
+        // Rule S2: the core keeps a daemon that a probe has found only behind all mounts of the service. It cannot know
+        // of one that has begun since the last probe, nor when a required mount came.
+        let may_be_early = !started && (task.requires_a_mount || (!active && !task.mounts.is_empty()));
+        match (self.0.cleans_up() || may_be_early).then(|| self.0.status(cx)) {
+            // The start shows whether this has helped.
+            Some(Status::Dead(_)) if self.0.cleans_up() => _ = self.0.act("stop", cx),
+            // Such a script may always say that, and then fail to stop what does not run.
+            Some(Status::Running) if may_be_early && task.trust_stop => _ = self.stop(cx),
+            Some(Status::Running) if may_be_early => {
+                cx.remember(|memory| memory.active = true);
+                self.stop(cx)?;
+                cx.forget();
+                cx.note(format_args!("stopped a daemon that may have begun before its file system was mounted"));
+                return Ok(());
+            }
+            _ => {}
+        }
+        cx.forget();
+        Ok(())
+    }
+
     /// True if `Status::Dead` can be believed after a `stop` with this result. The cgroup is empty.
     fn is_dead(&self, stopped: Result<(), Fault>, cx: &Context<'_>) -> bool {
         let Memory { active, untracked, contained_ms, .. } = cx.memory();
@@ -119,14 +143,12 @@ impl Resource for Scripted<'_> {
     }
 
     fn start(&self, cx: &Context<'_>) -> Result<(), Fault> {
-        if self.0.cleans_up() && matches!(self.0.status(cx), Status::Dead(_)) {
-            // The start shows whether this has helped.
-            let _ = self.0.act("stop", cx);
-        }
-        cx.forget();
+        self.clear_the_way(cx)?;
         let was_active = cx.memory().active;
         // A start that is killed may have started anything.
-        cx.remember(|memory| (memory.active, memory.stop_interrupted, memory.stop_tried) = (true, false, false));
+        cx.remember(|memory| {
+            *memory = Memory { active: true, started: true, stop_interrupted: false, stop_tried: false, ..*memory };
+        });
         let visit = Cgroup::enter(cx);
         cx.remember(|memory| memory.untracked = visit.is_err());
         if let Err(error) = &visit {

@@ -39,6 +39,8 @@ pub struct Task {
     pub dependent: bool,
     /// Device and directory of the earlier mounts of the service.
     pub mounts: Vec<[String<PATH_BYTES_MAX>; 2], RESOURCES_MAX>,
+    /// The service requires a mount that it does not make itself.
+    pub requires_a_mount: bool,
     /// The findings of earlier operations.
     pub memory: Memory,
     /// See `Resource::trust_stop`.
@@ -79,6 +81,8 @@ impl Task {
 pub struct Memory {
     /// It was started or found on this node, and has not been shown to be stopped since.
     pub active: bool,
+    /// A script's `start` has run since its last stop, so its daemon began after the service's mounts.
+    pub started: bool,
     /// When a script's daemon was last seen running, by CLOCK_BOOTTIME. `None` if it had no process in its cgroup then,
     /// or was never seen. Unlike the other fields, this one outlasts a stop.
     pub contained_ms: Option<u64>,
@@ -96,6 +100,8 @@ pub struct Memory {
     pub io_error: bool,
     /// The `stop` of a script has run since its last start.
     pub stop_tried: bool,
+    /// The daemon has outlived a stop, so no upgrade is a reason for another one.
+    pub resists_stops: bool,
     /// Since when, by CLOCK_BOOTTIME, the daemon has been down while packages are installed.
     pub upgrade_ms: Option<u64>,
     /// A digest of the name of the daemon's program at the last good check.

@@ -16,7 +16,7 @@ use crate::base::limits::SERVICES_MAX;
 use crate::base::{DiskSet, NodeId, ServiceId};
 use crate::cluster::event::{Action, Event};
 use crate::cluster::services::Supervised;
-use crate::config::service::{Kind, Service};
+use crate::config::service::{Kind, Required, Service};
 use crate::config::{Cluster, defaults};
 use crate::resource::required;
 use crate::resource::task::Task;
@@ -186,6 +186,7 @@ impl Resources {
                 resource: job.resource as u8,
                 dependent: earlier().any(|kind| !kind.is_endpoint() && !matches!(kind, Kind::Requires(_))),
                 mounts: mounts.collect(),
+                requires_a_mount: earlier().any(|kind| matches!(kind, Kind::Requires(Required::Mount { .. }))),
                 memory: runner.memories[job.resource],
                 trust_stop: resource.trust_stop,
                 exclusive: resource.exclusive.unwrap_or_else(|| defaults::exclusive(&resource.kind)),

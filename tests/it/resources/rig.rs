@@ -143,6 +143,7 @@ impl Rig {
             resource: 0,
             dependent: false,
             mounts: Default::default(),
+            requires_a_mount: false,
             memory: Memory::default(),
             trust_stop: false,
             outside: false,

@@ -5,7 +5,7 @@ use quorate::base::service::Operation::{Check, Probe, Start, Stop};
 use quorate::base::service::Outcome::{Done, Failed, Found};
 use quorate::config::service::Kind;
 
-use super::rig::{Rig, isolated, read, script, text};
+use super::rig::{Rig, isolated, read, script, sh, text};
 
 #[test]
 fn a_program_speaks_the_codes_of_an_init_script() {
@@ -75,5 +75,33 @@ fn a_resource_agent_cleans_up_after_a_crash_before_it_starts() {
         assert_eq!(read("/run/calls"), "monitor\nmonitor\nstop\nstart");
         rig.expect(Probe, Failed(Exit(1)));
         rig.expect(Stop, Done);
+    });
+}
+
+#[test]
+fn a_daemon_that_may_have_begun_before_its_mount_is_stopped_by_the_start() {
+    isolated(|| {
+        script("/run/init", "[ $1 = status ] || echo $1 >>/run/calls; . /run/$1");
+        sh("echo 'touch /run/daemon' >/run/start; echo '[ -e /run/daemon ] || exit 3' >/run/status");
+        for (mount, was_found, stop, outcome, calls) in [
+            ("none", false, "rm /run/daemon", Done, "start"),
+            ("own", true, "rm /run/daemon", Done, "start"),
+            ("own", false, "rm /run/daemon", Done, "stop\nstart"),
+            ("required", true, "rm /run/daemon", Done, "stop\nstart"),
+            ("own", false, "exit 1", Failed(Exit(1)), "stop"),
+        ] {
+            sh(&format!("touch /run/daemon; echo '{stop}' >/run/stop; : >/run/calls"));
+            let mut rig = Rig::new(Kind::Program(text("/run/init")));
+            rig.task.mounts.extend((mount == "own").then(|| [text("/run/disk"), text("/run/www")]));
+            rig.task.requires_a_mount = mount == "required";
+            rig.assume(was_found);
+            rig.expect(Start, outcome);
+            assert_eq!(read("/run/calls"), calls, "{mount} mount, found: {was_found}");
+            if outcome == Done {
+                // A stop that is called off is followed by a start of what still runs.
+                rig.expect(Start, Done);
+                assert_eq!(read("/run/calls"), format!("{calls}\nstart"));
+            }
+        }
     });
 }

@@ -8,7 +8,7 @@ use quorate::base::service::Outcome::{Done, Failed};
 use quorate::config::service::Kind;
 use rustix::fs::{FlockOperation, fcntl_lock};
 
-use super::rig::{Rig, isolated, read, script, sh, text};
+use super::rig::{Rig, exists, isolated, read, script, sh, text};
 use crate::support::process::wait_until;
 
 /// Starts a copy of sleep(1) with this name, as the daemon of the package `own`.
@@ -74,5 +74,21 @@ fn a_replaced_program_is_restarted_after_the_upgrade_unless_it_is_an_interpreter
             rig.expect(Check, outcome);
             rig.expect(Stop, Done);
         }
+    });
+}
+
+#[test]
+fn a_daemon_that_has_outlived_a_stop_is_not_stopped_for_its_upgrade_again() {
+    isolated(|| {
+        let rig = daemon("daemon");
+        sh("cp --remove-destination /bin/sleep /usr/local/sbin/daemon");
+        rig.expect(Check, Failed(Upgraded));
+        script("/run/init", "[ $1 != stop ] || { touch /run/stopping; sleep 600; }");
+        let stop = rig.begin(Stop);
+        wait_until("the stop hangs", || exists("/run/stopping"));
+        assert_eq!(stop.poll(), None);
+        drop(stop);
+        rig.expect(Start, Done);
+        rig.expect(Check, Done);
     });
 }
