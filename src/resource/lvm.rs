@@ -73,8 +73,8 @@ impl Resource for Group<'_> {
     fn probe(&self, cx: &Context<'_>) -> Result<Outcome, Fault> {
         match &self.held(cx)?[..] {
             [] => self.inspect(cx).map(|_| Outcome::Done),
-            volumes if volumes.iter().all(|(_, name)| is_at_rest(name, cx)) => Ok(Outcome::Found),
-            _ => Ok(Outcome::FoundExclusive),
+            volumes if volumes.iter().any(|(_, name)| may_write(name, cx)) => Ok(Outcome::FoundExclusive),
+            _ => Ok(Outcome::Found),
         }
     }
 
@@ -122,13 +122,13 @@ impl Resource for Group<'_> {
     }
 }
 
-/// True if an active volume is known not to write: nobody has it open, and it is linear. A thin pool or a mirror writes
-/// by itself.
-fn is_at_rest(name: &str, cx: &Context<'_>) -> bool {
+/// True if an active volume is known to be open, or to write by itself as a thin pool or a mirror does. Without an
+/// answer it is a stray, which bars every other start but does not stop the owner.
+fn may_write(name: &str, cx: &Context<'_>) -> bool {
     let ask = |args: &[&str]| cx.query(cx.command("dmsetup", &[args, &[name]].concat()));
     let is_linear = |segment: &str| matches!(segment.split(' ').nth(2), Some("linear" | "striped"));
-    ask(&["info", "--columns", "--noheadings", "--options=open"]).is_ok_and(|count| count.trim() == "0")
-        && ask(&["table"]).is_ok_and(|table| table.lines().all(is_linear))
+    ask(&["info", "--columns", "--noheadings", "--options=open"]).is_ok_and(|count| count.trim() != "0")
+        || ask(&["table"]).is_ok_and(|table| !table.lines().all(is_linear))
 }
 
 /// The device mapper's name joins those of group and volume with a hyphen, and doubles the hyphens in them.

@@ -7,6 +7,8 @@ use crate::resource::task::{DiskWork, Memory};
 
 /// Interval between reads of a device's counters.
 const SAMPLE_MS: u64 = 500;
+/// ext4's `mmp` reads and writes one block every few seconds, whatever the operation does.
+const IDLE_SECTORS_MAX: u64 = 16;
 
 /// When an operation is killed.
 #[derive(Debug, Clone, Copy)]
@@ -59,7 +61,8 @@ impl Deadline {
     fn sample(&mut self, read: impl FnOnce() -> Option<u64>) {
         if self.sample.is_none_or(|(at_ms, _)| self.seen_ms >= self.at_ms().min(at_ms + SAMPLE_MS)) {
             let sectors = read();
-            if self.sample.replace((self.seen_ms, sectors)).is_some_and(|(_, before)| sectors > before) {
+            let before = self.sample.replace((self.seen_ms, sectors)).and_then(|(_, before)| before);
+            if sectors.zip(before).is_some_and(|(now, before)| now > before + IDLE_SECTORS_MAX) {
                 self.progress_ms = self.used_ms;
             }
         }
@@ -81,7 +84,7 @@ mod tests {
     fn work_on_a_disk_ends_one_limit_after_its_last_progress() {
         let (mut deadline, mut now_ms) = (Deadline::new(0, 2_000), 0);
         while now_ms < deadline.at_ms() {
-            deadline.sample(|| Some(now_ms.min(9_000)));
+            deadline.sample(|| Some(now_ms.min(9_000) + now_ms / 1_000 * 8));
             now_ms += 100;
             deadline.advance(now_ms);
         }

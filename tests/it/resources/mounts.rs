@@ -382,8 +382,12 @@ fn a_volume_group_is_taken_over_before_it_is_activated() {
         rig.expect(Start, Failed(NotFenced));
         sh("mount -t tmpfs none /sys/block; mount --bind /sys/block /sys/class/block");
         rig.task.data.push(text(&disk.path)).unwrap();
-        for (operation, want) in [(Probe, Done), (Stop, Done), (Start, Done), (Check, Done), (Probe, FoundExclusive)] {
+        for (operation, want) in [(Probe, Done), (Stop, Done), (Start, Done), (Check, Done), (Probe, Found)] {
             rig.expect(operation, want);
+        }
+        for (open, target, want) in [(0, "linear", Found), (1, "linear", FoundExclusive), (0, "raid", FoundExclusive)] {
+            script("/usr/local/sbin/dmsetup", &format!("[ $1 = info ] && echo {open} || echo 0 8 {target} 8:0 0"));
+            rig.expect(Probe, want);
         }
         let calls = read("/run/calls");
         let verbs: Vec<_> = calls.lines().map(|call| call.split_once(" --config").unwrap().0).collect();
