@@ -1,5 +1,6 @@
 //! `quorate config import`: converts an RHCS cluster.conf, and lists everything that has no counterpart here.
 
+mod daemons;
 mod reasons;
 mod rm;
 
@@ -219,6 +220,12 @@ impl<'a> Import<'a> {
 
     fn left(&mut self, element: &Element, attribute: &str, reason: &str) {
         self.notes.push(format!("Not converted: {}, because {reason}.", key_path(element, attribute)));
+    }
+
+    fn note_once(&mut self, note: &str) {
+        if !self.notes.iter().any(|reported| reported == note) {
+            self.notes.push(note.into());
+        }
     }
 
     /// The numeric value of an optional attribute.
@@ -560,6 +567,11 @@ fn has_default(text: &str) -> bool {
     const KEYS: [&str; 8] =
         ["version", "port", "min_score", "interval_ms", "tko", "max_pause_ms", "restarts", "restart_window_ms"];
     text.split_once(" = ").is_some_and(|(key, _)| KEYS.contains(&key))
+}
+
+fn list(items: &mut dyn Iterator<Item = &str>) -> String {
+    let items: Vec<String> = items.map(|word| Text(word).to_string()).collect();
+    format!("[{}]", items.join(", "))
 }
 
 /// Formats an element or attribute with its line number.
