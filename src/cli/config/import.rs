@@ -10,7 +10,7 @@ use std::net::IpAddr;
 
 use crate::api::Exit;
 use crate::api::Failure;
-use crate::base::limits::{NAME_BYTES_MAX, SERVICES_MAX};
+use crate::base::limits::{MOUNTS_MAX, NAME_BYTES_MAX, SERVICES_MAX};
 use crate::config::schema::text;
 use crate::config::show::Text;
 use crate::config::{TIMING, defaults};
@@ -40,6 +40,8 @@ pub struct Imported {
     pub notes: Vec<String>,
     /// Why it is not a valid configuration yet.
     pub refused: Option<String>,
+    /// A value is missing that cluster.conf does not have. That explains a refusal.
+    pub has_blanks: bool,
 }
 
 /// Converts a cluster.conf.
@@ -60,7 +62,7 @@ pub fn import(source: &mut dyn BufRead, given: &Given<'_>) -> Result<Imported, F
         notes.push(format!("To fill in: {}.", blank.join(", ")));
     }
     let refused = text::cluster(&toml).err().map(|error| error.to_string());
-    Ok(Imported { toml, notes, refused })
+    Ok(Imported { toml, notes, refused, has_blanks: !blank.is_empty() })
 }
 
 /// Keeps the notes on unconverted elements short, since a cluster.conf may hold hundreds of them: only the first of
@@ -111,6 +113,21 @@ fn reserves(device: &Element) -> bool {
 /// The name of a node, without its domain if that makes it too long.
 fn node_name(name: &str) -> &str {
     name.split_once('.').filter(|_| name.len() > NAME_BYTES_MAX).map_or(name, |(host, _)| host)
+}
+
+/// The text with the characters that a name may have here.
+fn plain_name(text: &str) -> String {
+    let allowed = |c: char| if c.is_ascii_alphanumeric() || "_.".contains(c) { c } else { '-' };
+    text.chars().map(allowed).skip_while(|c| "-.".contains(*c)).take(NAME_BYTES_MAX).collect()
+}
+
+/// The path that udev gives to a device which is named as in /etc/fstab.
+fn resolvable(device: &str) -> String {
+    match device.split_once('=') {
+        Some(("LABEL", label)) => format!("/dev/disk/by-label/{}", label.replace('/', "\\x2f").replace(' ', "\\x20")),
+        Some(("UUID", uuid)) => format!("/dev/disk/by-uuid/{uuid}"),
+        _ => device.into(),
+    }
 }
 
 struct Import<'a> {
@@ -228,6 +245,16 @@ impl<'a> Import<'a> {
         }
     }
 
+    /// A name or a label, with the characters that are allowed here. `then`: the consequence of a new one.
+    fn renamed(&mut self, element: &Element, attribute: &str, default: &str, then: &str) -> String {
+        let written = element.get(attribute).unwrap_or(default);
+        let name = Some(plain_name(written)).filter(|name| !name.is_empty()).unwrap_or(default.into());
+        if name != written {
+            self.notes.push(format!("Renamed to {name}: {}; {then}.", key_path(element, attribute)));
+        }
+        name
+    }
+
     /// The numeric value of an optional attribute.
     fn number(&mut self, element: &Element, attribute: &str) -> Option<i64> {
         let value = element.get(attribute)?;
@@ -285,7 +312,8 @@ impl<'a> Import<'a> {
         let top = &self.elements[0];
         self.line("# Imported from an RHCS cluster.conf. docs/reference/configuration.md explains every key.");
         self.line("\n[cluster]");
-        self.text_key("name", top.get("name").unwrap_or_default());
+        let name = self.renamed(top, "name", "cluster", "the lock table of each GFS2 must begin with that name");
+        self.text_key("name", &name);
         let cman = self.first("cman");
         if let Some(id) = cman.and_then(|cman| self.number(cman, "cluster_id")) {
             self.number_key("id", Some(id));
@@ -343,7 +371,7 @@ impl<'a> Import<'a> {
     fn qdisk(&mut self, nodes: &[Node<'_>]) {
         let Some(disk) = self.first("quorumd") else { return };
         self.line("\n[qdisk]");
-        let label = disk.get("label").unwrap_or("qdisk");
+        let label = &self.renamed(disk, "label", "qdisk", "the disk gets that label when it is formatted");
         match (self.given.qdisk, disk.get("device")) {
             (Some(device), _) | (None, Some(device)) => self.device(device),
             // qdiskd looked for the disk by its label.
@@ -432,16 +460,18 @@ impl<'a> Import<'a> {
         }
     }
 
-    /// The fence_scsi disks, listed either once for all nodes or per node (as `ccs --addfenceinst` does).
+    /// The disks that were fenced by reservations, listed either once for all nodes or per node (as `ccs --addfenceinst` does).
     fn fenced_disks(&mut self) -> Vec<&'a str> {
         let disks = |element: &'a Element| {
             let devices = element.get("devices").unwrap_or_default();
             devices.split([',', ' ']).filter(|device| !device.is_empty())
         };
         let agents: Vec<&Element> = self.named("fencedevice").filter(|device| reserves(device)).collect();
-        let is_agents = |device: &&Element| agents.iter().any(|agent| agent.get("name") == device.get("name"));
-        let of_node = |node| self.inside(node, "device").filter(is_agents).flat_map(disks);
-        let mut found: Vec<&str> = agents.iter().copied().flat_map(disks).collect();
+        let agent_of = |device: &Element| agents.iter().copied().find(|agent| agent.get("name") == device.get("name"));
+        let with_agent = |device: &'a Element| agent_of(device).map(|agent| [agent, device]);
+        let of_node = |node| self.inside(node, "device").filter_map(with_agent).flatten().flat_map(disks);
+        let is_unused = |agent: &&Element| self.named("device").all(|device| device.get("name") != agent.get("name"));
+        let mut found: Vec<&str> = agents.iter().copied().filter(is_unused).flat_map(disks).collect();
         let Some(first) = self.first("clusternode") else { return found };
         let of_first: Vec<&str> = of_node(first).collect();
         let has_others = |node: &&'a Element| {
@@ -452,7 +482,7 @@ impl<'a> Import<'a> {
             self.left(
                 other,
                 "name",
-                "fence_scsi has different disks there than on the first node, and a disk may have a different name on \
+                "different disks are fenced there than on the first node, and a disk may have a different name on \
                  each; name the shared ones with --data lun:N",
             );
             return Vec::new();
@@ -463,7 +493,14 @@ impl<'a> Import<'a> {
 
     fn data(&mut self) {
         let named: Vec<&str> = self.given.data.iter().map(String::as_str).collect();
-        let disks = if named.is_empty() { self.fenced_disks() } else { named };
+        let mut fenced = self.fenced_disks();
+        let disks = if named.is_empty() { std::mem::take(&mut fenced) } else { named };
+        fenced.sort_unstable();
+        fenced.dedup();
+        if fenced.len() > disks.len() {
+            let (count, names) = (disks.len(), fenced.join(", "));
+            self.notes.push(format!("Not converted: the fenced disks {names}, because --data names only {count}."));
+        }
         let mut seen: Vec<&str> = Vec::new();
         for device in disks {
             if !seen.contains(&device) {
@@ -481,31 +518,54 @@ impl<'a> Import<'a> {
         }
     }
 
+    /// The first cluster file system that has the mount point of this one.
+    fn first_on_its_directory<'b>(&self, element: &'b Element) -> &'b Element
+    where
+        'a: 'b,
+    {
+        let directory = |of: &'b Element| of.get("mountpoint").map(|path| path.trim_end_matches('/'));
+        self.named("clusterfs").find(|other| directory(other) == directory(element)).unwrap_or(element)
+    }
+
     /// The file systems that rgmanager mounted on every node.
     fn mounts(&mut self) {
-        let mut seen: Vec<&str> = Vec::new();
+        let mut count = 0;
         for element in self.named("clusterfs") {
             let (Some(device), Some(directory)) = (element.get("device"), element.get("mountpoint")) else { continue };
-            let directory = directory.trim_end_matches('/');
-            if seen.contains(&directory) {
-                continue;
-            }
-            if element.get("fstype").is_some_and(|kind| kind != defaults::FILE_SYSTEM) {
+            let first = self.first_on_its_directory(element);
+            if first.get("device") != Some(device) {
+                self.left(element, "device", "every node mounts another file system on that directory");
+            } else if element.get("fstype").is_some_and(|kind| kind != defaults::FILE_SYSTEM) {
                 self.left(element, "fstype", "only gfs2 can be shared by several nodes");
-                continue;
-            }
-            seen.push(directory);
-            self.line("\n[[mount]]");
-            self.text_key("device", device);
-            self.text_key("directory", directory);
-            if let Some(options) = element.get("options") {
-                self.text_key("options", options);
+            } else if std::ptr::eq(first, element) {
+                count += 1;
+                let start = self.out.len();
+                self.line("\n[[mount]]");
+                self.text_key("device", &resolvable(device));
+                self.text_key("directory", directory.trim_end_matches('/'));
+                element.get("options").into_iter().for_each(|options| self.text_key("options", options));
+                let refused = self.mistakes().into_iter().find(|(at, _)| *at >= start).map(|(_, why)| why);
+                if let Some(why) =
+                    refused.or((count > MOUNTS_MAX).then(|| format!("an image mounts at most {MOUNTS_MAX}")))
+                {
+                    self.comment_out(start, element, &why);
+                }
             }
         }
-        if !seen.is_empty() {
+        if count > 0 {
             let note = "Only images mount a [[mount]]. On Debian write a line in /etc/fstab for each clusterfs: see \
                         docs/guide/gfs2.md, and docs/guide/volumes.md for a volume group of clvmd.";
             self.notes.push(note.into());
+        }
+    }
+
+    /// Turns the text from `start` on, which stands for this element, into a comment.
+    fn comment_out(&mut self, start: usize, element: &Element, why: &str) {
+        self.notes.push(format!("Written as a comment: {}, because {why}.", key_path(element, "name")));
+        let text = self.out.split_off(start);
+        for line in format!("\nA comment, because {why}.{text}").lines() {
+            self.out += if line.is_empty() { "" } else { "# " };
+            self.line(line);
         }
     }
 
@@ -549,10 +609,15 @@ impl<'a> Import<'a> {
                     continue;
                 }
                 reported.push((&element.name, attribute));
+                let has_it = |other: &&Element| other.name == element.name && other.get(attribute).is_some();
+                let more = match self.elements.iter().filter(has_it).count() {
+                    ..2 => String::new(),
+                    count => format!(" (it is in {count} places)"),
+                };
                 match fate {
-                    Some(Fate::Left(reason)) => self.left(element, attribute, reason),
+                    Some(Fate::Left(reason)) => self.left(element, attribute, &format!("{reason}{more}")),
                     // The value is left out, since it may be a password.
-                    _ => self.left(element, "", &format!("its attribute {attribute} is unknown")),
+                    _ => self.left(element, "", &format!("its attribute {attribute} is unknown{more}")),
                 }
             }
         }
@@ -564,8 +629,17 @@ impl<'a> Import<'a> {
 
 /// Does this text begin with a key whose default is as safe as any value?
 fn has_default(text: &str) -> bool {
-    const KEYS: [&str; 8] =
-        ["version", "port", "min_score", "interval_ms", "tko", "max_pause_ms", "restarts", "restart_window_ms"];
+    const KEYS: [&str; 9] = [
+        "version",
+        "port",
+        "min_score",
+        "score",
+        "interval_ms",
+        "tko",
+        "max_pause_ms",
+        "restarts",
+        "restart_window_ms",
+    ];
     text.split_once(" = ").is_some_and(|(key, _)| KEYS.contains(&key))
 }
 

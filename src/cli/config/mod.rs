@@ -306,6 +306,6 @@ impl Import {
             Some(refused) => print_error(format_args!("Not valid yet: {refused}")),
             None => print_error("The result is a valid configuration; compile it with `quorate config compile`."),
         }
-        Ok(Exit::Ok)
+        Ok(if imported.refused.is_some() && !imported.has_blanks { Exit::Config } else { Exit::Ok })
     }
 }

@@ -138,7 +138,7 @@ fn fence_devices_may_be_configured_per_node() {
         let imported = import(differ, &Given::default()).unwrap();
         let reported = self::reported(&imported);
         assert!(
-            reported.contains("clusternode name=\"b\" (line 2), because fence_scsi has different disks there"),
+            reported.contains("clusternode name=\"b\" (line 2), because different disks are fenced there"),
             "{reported}"
         );
         assert!(!imported.toml.contains("/dev/sd") && reported.contains("[[data]] (--data DEVICE)"), "{reported}");
@@ -277,7 +277,43 @@ fn an_import_loses_nothing_in_silence() {
     let service = |name: &str, inside: &str| format!("<service name='{name}'>{inside}</service>");
     let (script, timed) =
         ("<script file='/bin/s'/>", "<action name='stop' timeout='20m'/><action name='status' interval='2m'/>");
-    let rows: [(String, &[&str]); 9] = [
+    let on_fs = |inside: &str| service("a", &format!("<fs device='/dev/sdb' mountpoint='/srv' fsid='9'>{inside}</fs>"));
+    let gfs2 = |n| format!("<clusterfs name='g{n}' device='UUID={n}' mountpoint='/g{n}'/>");
+    let addresses = |s| (1..=32).map(|n| format!("<ip address='10.1.{s}.{n}'/>")).collect::<String>();
+    let long = "n".repeat(32);
+    let rows: &[(String, &[&str])] = &[
+        (on_fs("<mysql/>"), &["0 of 1 service", "add the parameter datadir"]),
+        (on_fs("<mysql/>").replace("/srv", "/var/lib/mysql"), &["1 of 1 service"]),
+        (on_fs("<postgres-8 postmaster_options='-D /srv/pg -p5433'/>"), &["pgdata=/srv/pg", "pgport=5433"]),
+        (on_fs("<nfsclient target='*' options='rw,fsid=0'/>"), &["\"fsid=0\"]"]),
+        (on_fs("<nfsexport path='/srv/pub' fsid='7'><nfsclient target='*'/></nfsexport>"), &["=/srv/pub", "fsid=7"]),
+        (on_fs("<nfsclient target='*'/>").replace("fsid='9'", ""), &["\"fsid=", "must mount it again"]),
+        (
+            on_fs("<nfsserver><ip address='10.0.0.9'/><nfsclient target='*'/></nfsserver>"),
+            &["fsid=9\"]\n\n[[service.resource]]\nkind = \"address\""],
+        ),
+        (on_fs("<samba/>"), &["# # samba (line 1) belongs here"]),
+        (service("a", "<fs device='LABEL=/data' mountpoint='/m'/>"), &["by-label/\\\\x2fdata", "1 of 1 service"]),
+        (format!("<resources>{}</resources>", (1..=5).map(gfs2).collect::<String>()), &["by-uuid/4", "name=\"g5\""]),
+        (
+            service("a", &(gfs2(1) + script)) + &service("b", &(gfs2(2).replace("/g2", "/g1") + "<ip address='::9'/>")),
+            &["another file system on that directory", "1 of 2 services"],
+        ),
+        (
+            "<resources><ip address='10.0.0.8'/><script name='s' file='/bin/s'><ip address='10.0.0.9'/></script></resources>"
+                .to_owned()
+                + &service("a", "<script ref='s' file='/bin/t'/>"),
+            &["and 1 more, because no service uses it", "not the attribute file here"],
+        ),
+        (
+            "<failoverdomains><failoverdomain name='d' restricted='1'/></failoverdomains>".to_owned()
+                + &service("a' domain='d", script),
+            &["0 of 1 service"],
+        ),
+        (service("a' recovery='Restart' restart_expire_time='1h", script), &["restart_window_ms = 3600000"]),
+        (service("a' depend='c", script) + &service("b' depend='c", "<ip address='::9'/>"), &["in 2 places"]),
+        (service(&format!("{long}a"), script) + &service(&format!("{long}b"), "<ip address='::9'/>"), &["2 of 2"]),
+        ((1..=9).map(|s| service(&format!("s{s}"), &addresses(s))).collect(), &["8 of 9", "# name = \"s9\""]),
         (service("a", "<ip address='10.0.0.9' monitor_link='0'/>"), &["monitor_link = false"]),
         (service("a", "<fs device='/dev/vg/lv' mountpoint='/m' options='usrquota'/>"), &["logical volume", "quotaon"]),
         (
@@ -295,10 +331,26 @@ fn an_import_loses_nothing_in_silence() {
         ),
     ];
     let nodes = "<clusternodes><clusternode name='10.0.0.1'/></clusternodes>";
-    for ((rm, wanted), agent) in rows.into_iter().zip(["fence_scsi", "fence_mpath"].iter().cycle()) {
+    for ((rm, wanted), agent) in rows.iter().zip(["fence_scsi", "fence_mpath"].iter().cycle()) {
         let conf = format!("<cluster name='c'>{nodes}{}<rm>{rm}</rm></cluster>", DISK.replace("fence_scsi", agent));
         let imported = import(conf, &Given { keys: Some(LAB_KEYS), ..Given::default() }).unwrap();
         let all = reported(&imported) + &imported.toml;
         assert!(imported.refused.is_none() && wanted.iter().all(|text| all.contains(text)), "{rm}: {all}");
     }
+}
+
+#[test]
+fn values_outside_the_services_that_the_check_would_refuse_are_mended() {
+    let qdisk = "<quorumd label='my disk' device='/dev/sdc'><heuristic program='ping 10.0.0.9' score='0'/></quorumd>";
+    let conf = |id| {
+        let nodes = format!("<clusternode name='10.0.0.1' nodeid='{id}'/><clusternode name='10.0.0.2' nodeid='2'/>");
+        format!("<cluster name='My Cluster'>{nodes}{qdisk}{}</cluster>", DISK.replace("sdb", "sdb,/dev/sdd"))
+    };
+    let given = Given { keys: Some(LAB_KEYS), data: &strings(&["lun:0"]), ..Given::default() };
+    let reported = reported(&import(conf(1), &given).unwrap());
+    for text in ["Renamed to My-Cluster", "Renamed to my-disk", "score", "--data names only 1", "nothing is missing"] {
+        assert!(reported.contains(text), "{text}: {reported}");
+    }
+    let dir = TestDir::new("import-refused");
+    assert_eq!(quorate(&["import", "--new-key", &write(&dir, "conf", &conf(99), 0o600)]).0, Some(5));
 }

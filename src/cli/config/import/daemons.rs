@@ -2,12 +2,38 @@
 
 use std::path::Path;
 
-use super::{Import, key_path, list};
+use super::{Import, list};
+use crate::base::CRC32C;
 use crate::cli::config::xml::Element;
 
 /// The path, relative to the directory unless it is absolute.
 fn below(directory: &str, path: &str) -> String {
     Path::new(directory).join(path).display().to_string()
+}
+
+/// The value of an option with one letter in a command line.
+fn option<'a>(line: &'a str, letter: &str) -> Option<&'a str> {
+    let mut words = line.split_ascii_whitespace();
+    let value = words.find_map(|word| word.strip_prefix(letter))?;
+    if value.is_empty() { words.next() } else { Some(value) }
+}
+
+/// The values that an NFS resource takes from the nearest element above it that has them.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Inherited<'a> {
+    path: Option<&'a str>,
+    fsid: Option<&'a str>,
+}
+
+impl<'a> Inherited<'a> {
+    /// The values of this element, and so of those below it.
+    pub(super) fn at(self, element: &'a Element) -> Inherited<'a> {
+        let in_options = || element.get("options")?.split(',').find_map(|option| option.strip_prefix("fsid="));
+        Inherited {
+            path: element.get("mountpoint").or(element.get("path")).or(self.path),
+            fsid: in_options().or(element.get("fsid")).or(self.fsid),
+        }
+    }
 }
 
 impl Import<'_> {
@@ -25,8 +51,8 @@ impl Import<'_> {
             }
             "mysql" => {
                 self.note_once(
-                    "heartbeat:mysql overrides datadir in my.cnf; add the parameter datadir unless it is \
-                    /var/lib/mysql.",
+                    "heartbeat:mysql overrides datadir, pid-file and socket in my.cnf; its parameters datadir, pid and \
+                     socket set them.",
                 );
                 // The agent's default is in a directory that Debian's package no longer has.
                 let log = file("").starts_with("/etc/mysql/").then_some("/var/log/mysqld.log");
@@ -41,7 +67,10 @@ impl Import<'_> {
             }
             "postgres-8" => {
                 let (file, options) = (file("/var/lib/pgsql/data/postgresql.conf"), get("postmaster_options"));
-                let named = options.and_then(|options| options.split_once("-D")?.1.split_ascii_whitespace().next());
+                let [named, port] = ["-D", "-p"].map(|letter| option(options?, letter));
+                if port.is_none() {
+                    self.note_once("heartbeat:pgsql checks port 5432; add the parameter pgport if it has another.");
+                }
                 let beside = file.rsplit_once('/').map(|it| it.0.replace("/etc/postgresql/", "/var/lib/postgresql/"));
                 let data = named.or(beside.as_deref());
                 // Debian has a directory for each version, and no pg_ctl in the PATH.
@@ -54,6 +83,7 @@ impl Import<'_> {
                         ("pgdata", data),
                         ("pgdba", get("postmaster_user")),
                         ("start_opt", options),
+                        ("pgport", port),
                         ("pgctl", pg_ctl.as_deref()),
                         ("socketdir", version.and(Some("/run/postgresql"))),
                     ],
@@ -67,18 +97,21 @@ impl Import<'_> {
         Some(keys)
     }
 
-    pub(super) fn nfs(&mut self, element: &Element, mounted: Option<&Element>) -> Option<String> {
+    pub(super) fn nfs(&mut self, element: &Element, above: Inherited<'_>) -> Option<String> {
         let get = |attribute| element.get(attribute);
-        let path = get("path").or_else(|| mounted?.get("mountpoint"));
+        let Inherited { path, fsid } = above.at(element);
         Some(match element.name.as_str() {
             "nfsserver" => {
                 let state = format!("{}/{}", path?, get("nfspath").unwrap_or(".clumanager/nfs"));
                 self.agent("nfsserver", &[("nfs_shared_infodir", Some(&state))])
             }
             "nfsclient" => {
-                let fsid = get("fsid").or_else(|| mounted?.get("fsid"));
+                // heartbeat:exportfs needs one, and takes 0 for the root of version 4.
+                let made = (CRC32C.checksum(path?.as_bytes()) >> 1).max(1).to_string();
                 if fsid.is_none() {
-                    self.blank.push(format!("the parameter fsid for {}", key_path(element, "")));
+                    self.note_once(
+                        "An export without an fsid got one made of its path; its clients must mount it again.",
+                    );
                 }
                 self.agent(
                     "exportfs",
@@ -86,7 +119,7 @@ impl Import<'_> {
                         ("directory", Some(path?)),
                         ("clientspec", Some(get("target")?)),
                         ("options", get("options")),
-                        ("fsid", fsid),
+                        ("fsid", fsid.or(Some(&made))),
                     ],
                 )
             }

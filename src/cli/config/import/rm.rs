@@ -1,9 +1,11 @@
 //! Converts the services in the `rm` section, which configured rgmanager.
 
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 
-use super::{Import, Node, has_default, key_path, list, node_name};
-use crate::base::limits::NAME_BYTES_MAX;
+use super::daemons::Inherited;
+use super::{Import, Node, has_default, key_path, left_whole, list, node_name, plain_name, resolvable};
+use crate::base::limits::{ALL_RESOURCES_MAX, NAME_BYTES_MAX};
 use crate::cli::config::xml::Element;
 use crate::config::service::{PREFERRED_MAX, in_network};
 use crate::config::show::Text;
@@ -14,6 +16,13 @@ use crate::ui::messages::Count;
 const SERVICE_ORDER: [&str; 9] = ["lvm", "fs", "clusterfs", "netfs", "nfsexport", "nfsclient", "ip", "smb", "script"];
 /// The order in which rgmanager starts the children of a file system.
 const FILE_SYSTEM_ORDER: [&str; 3] = ["fs", "clusterfs", "nfsexport"];
+
+/// The order below an NFS server. Clients must not reach it before its exports.
+const NFS_SERVER_ORDER: [&str; 2] = ["nfsclient", "ip"];
+/// Directories of /dev that have no volume group's volumes.
+const NO_GROUPS: [&str; 4] = ["mpath", "cciss", "ida", "vx"];
+/// The data directory that heartbeat:mysql uses unless it is told another.
+const MYSQL_DATA: &str = "/var/lib/mysql";
 
 /// rgmanager's waits were often a few seconds, and its timeouts were not enforced. Here a stop that takes longer than
 /// its limit may reset the node. No agent that the import uses advises more than the lower bound.
@@ -31,6 +40,8 @@ struct Service<'a> {
     resources: Vec<String>,
     /// Why it must not start as it is, and the way out. Such a service is written as a comment.
     withheld: Option<String>,
+    /// The mount points of its file systems.
+    directories: Vec<&'a str>,
 }
 
 fn is_set(element: &Element, attribute: &str) -> bool {
@@ -63,6 +74,18 @@ fn withhold_shared_scripts(services: &mut [Service<'_>]) {
     }
 }
 
+/// The check would refuse all services together, so the last ones give way.
+fn withhold_surplus(services: &mut [Service<'_>]) {
+    let mut count = 0;
+    for service in services.iter_mut().filter(|service| service.withheld.is_none()) {
+        if count + service.resources.len() <= ALL_RESOURCES_MAX {
+            count += service.resources.len();
+        } else {
+            service.withheld = Some(format!("all services together have at most {ALL_RESOURCES_MAX} resources"));
+        }
+    }
+}
+
 impl<'a> Import<'a> {
     pub(super) fn services(&mut self, nodes: &[Node<'a>]) {
         let Some(rm) = self.first("rm") else { return };
@@ -71,8 +94,13 @@ impl<'a> Import<'a> {
             // A service may be defined among the resources, and have more of them where it is used.
             let defined = element.get("ref").and_then(|name| self.definition("service", name));
             let (parents, element) = (defined.into_iter().chain([element]), defined.unwrap_or(element));
-            let mut service = Service { element, name: self.name(element), resources: Vec::new(), withheld: None };
-            parents.for_each(|parent| self.collect(parent, None, &mut service));
+            let name = self.name(element, &services);
+            let mut service = Service { element, name, resources: Vec::new(), withheld: None, directories: Vec::new() };
+            parents.for_each(|parent| self.collect(parent, Inherited::default(), &mut service));
+            let domain = element.get("domain").and_then(|name| self.definition("failoverdomain", name));
+            if domain.is_some_and(|domain| is_set(domain, "restricted") && self.children(domain).next().is_none()) {
+                service.withheld.get_or_insert("its restricted failoverdomain has no node; add nodes = [...]".into());
+            }
             if element.get("autostart").is_some() && !is_set(element, "autostart") {
                 let why = "autostart is off, and here a configured service runs until `quorate service stop`";
                 service.withheld.get_or_insert(why.into());
@@ -84,7 +112,9 @@ impl<'a> Import<'a> {
             }
         }
         self.note_other_actions();
+        self.note_unused_definitions();
         withhold_shared_scripts(&mut services);
+        withhold_surplus(&mut services);
         while self.write_or_withhold(&mut services, nodes) {}
         let all = self.children(rm).filter(|element| element.name == "service");
         let all: usize = all.map(|element| 1 + element.more).sum();
@@ -111,12 +141,14 @@ impl<'a> Import<'a> {
         true
     }
 
-    /// The name of a service, with the characters that are allowed here.
-    fn name(&mut self, service: &Element) -> String {
+    /// The name of a service, with the characters that are allowed here. A name that this makes empty, or equal to an
+    /// earlier one, gets the position of the service.
+    fn name(&mut self, service: &Element, earlier: &[Service<'a>]) -> String {
         let written = service.get("name").or(service.get("ref")).unwrap_or_default();
-        let allowed = |c: char| if c.is_ascii_alphanumeric() || "_.".contains(c) { c } else { '-' };
-        let name: String =
-            written.chars().map(allowed).skip_while(|c| "-.".contains(*c)).take(NAME_BYTES_MAX).collect();
+        let mut name = plain_name(written);
+        if name.is_empty() || (name != written && earlier.iter().any(|other| other.name == name)) {
+            name = format!("{name:.*}_{}", NAME_BYTES_MAX - 3, earlier.len() + 1);
+        }
         if name != written {
             self.notes.push(format!("Renamed to {name}: {}.", key_path(service, "name")));
         }
@@ -161,14 +193,32 @@ impl<'a> Import<'a> {
         }
     }
 
+    /// Notes the definitions that no service refers to, and resources inside a definition, where rgmanager read none.
+    fn note_unused_definitions(&mut self) {
+        let mut unused: Vec<&Element> = Vec::new();
+        for defined in self.named("resources").flat_map(|all| self.children(all)).filter(|it| it.name != "service") {
+            let key = if defined.name == "ip" { "address" } else { "name" };
+            let is_user =
+                |it: &Element| it.name == defined.name && it.get("ref").is_some() && it.get("ref") == defined.get(key);
+            let is_lost = defined.name != "clusterfs" && left_whole(defined).is_none();
+            unused.extend((is_lost && !self.elements.iter().any(is_user)).then_some(defined));
+            unused.extend(self.children(defined).filter(|child| child.name != "action"));
+        }
+        if let Some(first) = unused.first() {
+            let more = if unused.len() > 1 { format!(" and {} more", unused.len() - 1) } else { String::new() };
+            self.notes.push(format!("Not converted: {}{more}, because no service uses it.", key_path(first, "")));
+        }
+    }
+
     /// Notes what rgmanager or clvmd did for a file system, and nobody does now.
     fn note_file_system(&mut self, element: &Element, service: &Service<'a>) {
         if let Some((group, _)) = element.get("device").and_then(device::volume)
+            && !NO_GROUPS.contains(&group.as_str())
             && !service.resources.iter().any(|keys| keys.starts_with(&table("lvm", &[("group", Some(&group))])))
         {
             self.notes.push(format!(
                 "If {} is a logical volume, nothing activates or guards it now. Put a resource with kind = \"lvm\" and \
-                 group = {} before it, or see docs/guide/volumes.md for a group that is shared.",
+                 group = {} before it. If another service uses that group too, see docs/guide/volumes.md.",
                 key_path(element, "device"),
                 Text(&group)
             ));
@@ -192,41 +242,67 @@ impl<'a> Import<'a> {
     }
 
     /// Adds the resources below `parent` in their start order: each before its children, and those before its siblings.
-    /// `mounted` is the nearest file system above them.
-    fn collect(&mut self, parent: &'a Element, mounted: Option<&'a Element>, service: &mut Service<'a>) {
+    fn collect(&mut self, parent: &'a Element, above: Inherited<'a>, service: &mut Service<'a>) {
         let order: &[&str] = match parent.name.as_str() {
             "service" => &SERVICE_ORDER,
             "fs" | "clusterfs" => &FILE_SYSTEM_ORDER,
+            "nfsserver" => &NFS_SERVER_ORDER,
             _ => &[],
         };
         let rank = |child: &Element| order.iter().position(|name| *name == child.name).unwrap_or(order.len());
         for turn in 0..=order.len() {
             for child in self.children(parent).filter(|child| rank(child) == turn && child.name != "action") {
                 let defined = child.get("ref").map_or(Some(child), |name| self.definition(&child.name, name));
-                defined.filter(|it| it.name == "fs").into_iter().for_each(|it| self.note_file_system(it, service));
-                let is_known = |keys: &str, times: &str| match is_kind(keys, "lvm") || is_kind(keys, "requires") {
-                    true => service.resources.iter().any(|it| it.starts_with(keys)),
-                    false => service.resources.contains(&[keys, times].concat()),
-                };
-                match defined.and_then(|defined| Some((self.resource(defined, mounted)?, self.times(defined, child)))) {
-                    // Several volumes of one group become one resource.
-                    Some((keys, times)) if keys.is_empty() || is_known(&keys, &times) => {}
-                    Some((keys, times)) if is_kind(&keys, "requires") => service.resources.insert(0, keys + &times),
-                    Some((keys, times)) => service.resources.push(keys + &times),
-                    None => {
-                        let path = key_path(child, "");
-                        service.withheld = Some(format!("its {path} could not be converted; add a resource for it"));
-                    }
-                }
-                self.collect(child, defined.filter(|it| it.get("mountpoint").is_some()).or(mounted), service);
+                self.add(defined, child, above, service);
+                self.collect(child, defined.map_or(above, |defined| above.at(defined)), service);
             }
         }
     }
 
+    /// Adds one resource, which is `used` in the service and may be `defined` elsewhere.
+    fn add(
+        &mut self,
+        defined: Option<&'a Element>,
+        used: &'a Element,
+        above: Inherited<'a>,
+        service: &mut Service<'a>,
+    ) {
+        let beside_ref = used.attributes.iter().filter(|(name, _)| name != "ref" && !name.starts_with("__"));
+        for (attribute, _) in beside_ref.filter(|_| used.get("ref").is_some()) {
+            self.left(used, "ref", &format!("only the definition counts, and not the attribute {attribute} here"));
+        }
+        let converted = defined.and_then(|defined| Some((defined, self.resource(defined, above)?)));
+        let Some((defined, keys)) = converted else {
+            let path = key_path(used, "");
+            service.resources.push(format!("# {path} belongs here."));
+            service.withheld = Some(format!("its {path} could not be converted; add a resource for it"));
+            return;
+        };
+        service.directories.extend(defined.get("mountpoint"));
+        match defined.name.as_str() {
+            "fs" => self.note_file_system(defined, service),
+            "mysql" if !service.directories.iter().any(|it| Path::new(MYSQL_DATA).starts_with(it)) => {
+                let why = format!("heartbeat:mysql would use {MYSQL_DATA} of the root disk; add the parameter datadir");
+                service.withheld.get_or_insert(why);
+            }
+            _ => {}
+        }
+        let whole = keys.clone() + &self.times(defined, used);
+        let is_known = match is_kind(&keys, "lvm") || is_kind(&keys, "requires") {
+            // Several volumes of one group become one resource.
+            true => service.resources.iter().any(|it| it.starts_with(&keys)),
+            false => service.resources.contains(&whole),
+        };
+        if !keys.is_empty() && !is_known {
+            service.resources.insert(if is_kind(&keys, "requires") { 0 } else { service.resources.len() }, whole);
+        }
+    }
+
     /// The keys of a resource. Empty if none is needed; `None` if the element is incomplete or has no counterpart.
-    fn resource(&mut self, element: &Element, mounted: Option<&Element>) -> Option<String> {
+    fn resource(&mut self, element: &Element, above: Inherited<'_>) -> Option<String> {
         let get = |attribute| element.get(attribute);
         Some(match element.name.as_str() {
+            "clusterfs" if self.first_on_its_directory(element).get("device") != get("device") => return None,
             "clusterfs" if get("fstype").is_none_or(|kind| kind == defaults::FILE_SYSTEM) => table(
                 "requires",
                 &[("directory", Some(get("mountpoint")?.trim_end_matches('/'))), ("type", Some(defaults::FILE_SYSTEM))],
@@ -244,8 +320,7 @@ impl<'a> Import<'a> {
                 table("lvm", &[("group", Some(get("vg_name")?))])
             }
             "fs" => {
-                let device =
-                    get("device")?.replace("LABEL=", "/dev/disk/by-label/").replace("UUID=", "/dev/disk/by-uuid/");
+                let device = resolvable(get("device")?);
                 let directory = get("mountpoint")?.trim_end_matches('/');
                 table(
                     "mount",
@@ -274,7 +349,7 @@ impl<'a> Import<'a> {
                 );
                 table("program", &[("program", Some(get("file")?))]) + "\ntrust_stop = true"
             }
-            _ => self.daemon(element).or_else(|| self.nfs(element, mounted))?,
+            _ => self.daemon(element).or_else(|| self.nfs(element, above))?,
         })
     }
 
@@ -310,12 +385,7 @@ impl<'a> Import<'a> {
             self.line(keys);
         }
         if let Some(why) = &service.withheld {
-            self.notes.push(format!("Written as a comment: {}, because {why}.", key_path(element, "name")));
-            let text = self.out.split_off(start);
-            for line in format!("\nA comment, because {why}.{text}").lines() {
-                self.out += if line.is_empty() { "" } else { "# " };
-                self.line(line);
-            }
+            self.comment_out(start, element, why);
         }
     }
 
@@ -353,12 +423,15 @@ impl<'a> Import<'a> {
         self.key("nodes", &list(&mut names.iter().copied().map(node_name).take(PREFERRED_MAX)));
         if ordered && (prefers || names.len() > ranked.len()) && !is_set(domain, "nofailback") {
             self.key("failback", &true);
+            if ranked.windows(2).any(|pair| pair[0].0 == pair[1].0) {
+                self.note_once("Of nodes with equal priority the first is preferred, and a service fails back to it.");
+            }
         }
     }
 
     fn recovery(&mut self, service: &Element) {
-        let policy = service.get("recovery").unwrap_or("restart");
-        if !matches!(policy, "restart" | "relocate") {
+        let policy = service.get("recovery").unwrap_or("restart").to_ascii_lowercase();
+        if !matches!(policy.as_str(), "restart" | "relocate") {
             self.left(
                 service,
                 "recovery",
@@ -371,7 +444,10 @@ impl<'a> Import<'a> {
         // 0 stood for no limit, which would keep a service on a node where it always fails.
         let restarts = self.number(service, "max_restarts").filter(|count| *count > 0);
         self.number_key("restarts", restarts);
-        let window_s = self.number(service, "restart_expire_time").filter(|seconds| *seconds > 0);
-        self.number_key("restart_window_ms", window_s.map(|seconds| seconds.saturating_mul(1000)));
+        let window_ms = service.time_ms("restart_expire_time");
+        if window_ms.is_none() && service.get("restart_expire_time").is_some() {
+            self.left(service, "restart_expire_time", "it is not a time");
+        }
+        self.number_key("restart_window_ms", window_ms.filter(|ms| *ms > 0).map(i64::from));
     }
 }
