@@ -73,6 +73,8 @@ mod tests {
     #[test]
     fn the_names_of_parameters_are_checked() {
         assert!(review("parameters = ['datadri=/a']").cluster.unwrap_err()[0].what.contains("mean \"datadir\""));
+        assert!(review("parameters = ['OCF_RESKEY_datadir=/a']").cluster.is_err());
+        assert_eq!(review("parameters = ['datadir=/a'], stop_ms = 120").warnings.len(), 1);
         for (list, warnings) in [("'datadir=/a', 'trace_ra=1'", 0), ("'datadir=/a', 'colour=red'", 1), ("", 1)] {
             let review = review(&format!("parameters = [{list}]"));
             assert_eq!((review.cluster.is_ok(), review.warnings.len()), (true, warnings), "{list}");

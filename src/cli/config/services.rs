@@ -1,8 +1,10 @@
 //! The services in `quorate config check`: a summary of each, and warnings about valid settings that are probably
 //! mistakes.
 
+use crate::base::nearest::nearest;
 use crate::config::service::{Kind, Resource, Service, in_network};
 use crate::config::{Cluster, device};
+use crate::resource::ocf;
 
 /// The resources of a service and its nodes, in one sentence.
 pub(super) fn summary(service: &Service, cluster: &Cluster) -> String {
@@ -38,6 +40,11 @@ pub fn warnings(service: &Service, cluster: &Cluster) -> Vec<String> {
                 "a slow disk would fail the check of resource[{at}]; raise check_timeout_ms above \
                  timing.io_timeout_ms = {io_timeout_ms}"
             ));
+        }
+        if let Kind::Agent { agent, .. } = kind
+            && let Some(doubt) = unknown_agent(agent)
+        {
+            warn(format_args!("{doubt}"));
         }
         match kind {
             Kind::Mount { device, .. } => {
@@ -75,4 +82,21 @@ pub fn warnings(service: &Service, cluster: &Cluster) -> Vec<String> {
         }
     }
     found
+}
+
+/// Why the name of an agent is probably wrong. A machine without its provider cannot tell.
+fn unknown_agent(agent: &str) -> Option<String> {
+    let (provider, name) = agent.split_once(':')?;
+    let Ok(entries) = std::fs::read_dir(ocf::path(provider)) else {
+        let kind = match provider {
+            "systemd" | "service" => "unit",
+            "lsb" => "program",
+            _ => return None,
+        };
+        return Some(format!("{agent} is no OCF agent; write kind = \"{kind}\""));
+    };
+    let installed: Vec<String> = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok()).collect();
+    let meant = nearest(name, installed.iter().map(String::as_str)).map(|meant| format!("; the nearest is {meant}"));
+    (!installed.iter().any(|it| it == name))
+        .then(|| format!("{agent} is not installed here{}", meant.unwrap_or_default()))
 }

@@ -14,7 +14,7 @@ use super::findings::Findings;
 /// The longest time that a resource may have for an operation.
 const LIMIT_MS_MAX: u32 = 3_600_000;
 /// Beginnings of the parameters that the agents' shared library reads.
-const COMMON: [&str; 3] = ["trace_", "CRM_meta_", "OCF_"];
+const COMMON: [&str; 3] = ["trace_", "CRM_meta_", "OCF_CHECK_LEVEL"];
 
 /// The meta-data of an agent (Resource Agent API 1.1).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -47,6 +47,8 @@ pub(super) fn follow(
     for ((key, limit_ms), advised_ms) in limits.into_iter().zip(advice.timeouts_ms) {
         if !entries.has(&std::format!("{path}.{key}")) {
             *limit_ms = advised_ms.clamp(*limit_ms, LIMIT_MS_MAX);
+        } else if *limit_ms <= advised_ms / 100 {
+            findings.warn(refuse!("{path}.{key}"; "{agent} advises {advised_ms}"; "write milliseconds, not seconds"));
         }
     }
     let names = || (1..).zip(parameters.split('\0')).filter_map(|(at, pair)| Some((at, pair.split_once('=')?.0)));
@@ -54,7 +56,10 @@ pub(super) fn follow(
     let is_known = |name: &str| known().any(|it| it == name) || COMMON.iter().any(|start| name.starts_with(start));
     for (at, name) in names().filter(|(_, name)| !is_known(name)) {
         // Home-made agents often read more than they list, so only a likely typo is refused.
-        match nearest(name, known().filter(|it| names().all(|(_, given)| given != *it))) {
+        match nearest(
+            name.trim_start_matches("OCF_RESKEY_"),
+            known().filter(|it| names().all(|(_, given)| given != *it)),
+        ) {
             Some(meant) => findings.note(refuse!(
                 "{path}.parameters[{at}]";
                 "{agent} has no parameter {name:?}";

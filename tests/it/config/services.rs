@@ -197,6 +197,7 @@ fn likely_mistakes_get_a_warning() {
         ("fd00::50/64', interface = 'eth1'", "fd00::50/64'", "check it for a typo"),
         ("a@b", "postgresql", "name the instance"),
         ("{ kind = 'lvm'", "{ kind = 'unit', unit = 'x.service' }, { kind = 'lvm'", "starts before a mount"),
+        ("p:t", "systemd:nginx", "write kind = \"unit\""),
         ("'d='", "'password=x'", "keep passwords in a file"),
     ] {
         let reported = reported(&EVERY_KEY.replace(old, new));
