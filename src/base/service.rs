@@ -338,6 +338,12 @@ impl ServiceReport {
         self.finding.is_none_or(|it| it.confirmed) || !matches!(self.obstacle, None | Some(Obstacle::Failed(_)))
     }
 
+    /// Does the node pause after a failed start, and keep the earlier resources meanwhile?
+    pub fn is_partly_up(&self) -> bool {
+        let has_failed = matches!(self.obstacle, Some(Obstacle::Failed(it)) if it.operation == Operation::Start);
+        has_failed && self.give_ups > 0 && self.state == State::Starting
+    }
+
     /// The data disk that the service lacks there.
     pub const fn lost_disk(&self) -> Option<u8> {
         if let Some(Obstacle::NoDisk(disk)) = self.obstacle { Some(disk) } else { None }

@@ -11,6 +11,10 @@ use crate::wire::ServicesReport;
 /// The latest report of each member, by node index.
 pub type Reports = [Option<ServicesReport>; NODES_MAX];
 
+/// A service leaves a node on which it fails for one that has failed too only if that one has failed this many times less
+/// often. So a fault that all nodes share moves it more and more rarely.
+const FAILURE_RATIO: u16 = 4;
+
 /// The services of the cluster. Methods name a service by its index in `specs`.
 #[derive(Debug, Clone, Copy)]
 pub struct Overview<'a> {
@@ -277,6 +281,14 @@ impl Overview<'_> {
     /// service that it avoids, the earliest in `nodes`, the one with the fewest services.
     pub fn best(&self, service: usize) -> Option<NodeId> {
         self.best_among(service, self.view.members)
+    }
+
+    /// Could another node be expected to do better than this one, which has given the service up so often?
+    pub(super) fn has_better_than(&self, service: usize, node: NodeId, give_ups: u8) -> bool {
+        let is_better =
+            |other: &NodeId| FAILURE_RATIO * u16::from(self.report(service, *other).give_ups) < give_ups.into();
+        self.best_among(service, self.view.members.without(NodeSet::of(node)).iter().filter(is_better).collect())
+            .is_some()
     }
 
     /// The best of these members.

@@ -163,7 +163,15 @@ impl Planner {
         let troubled = reports().any(|report| report.obstacle.is_some() || report.state == State::Stuck);
         let of_disks = reports().any(|report| report.tainted || report.lost_disk().is_some());
         let delay_ms = if of_disks { cx.timing.disk_fault_delay_ms() } else { cx.timing.io_timeout_ms.into() };
-        let could_move = || overview.best(service).is_some() && overview.stuck_strays(service).is_subset(nodes);
+        let would_gain = |node| {
+            let report = overview.report(service, node);
+            !report.is_partly_up() || overview.has_better_than(service, node, report.give_ups)
+        };
+        let could_move = || {
+            overview.best(service).is_some()
+                && overview.stuck_strays(service).is_subset(nodes)
+                && nodes.iter().all(would_gain)
+        };
         has_lasted(&mut self.trouble_since_ms[service], troubled && could_move(), delay_ms, cx)
     }
 }

@@ -62,7 +62,8 @@ impl Supervisor {
                 Some(Order::Run(_)) => instance.was_here = false,
                 Some(Order::Stop | Order::Keep) => {}
             }
-            instance.poll(duty, obstacle(instance, system, cx), cx, effects);
+            let has_heir = |give_ups| service.is_some_and(|service| overview.has_better_than(service, cx.me, give_ups));
+            instance.poll(duty, obstacle(instance, system, cx), &has_heir, cx, effects);
         }
         let is_over = |fault_ms: u64| cx.now_ms >= fault_ms + self.outdated_taint_ms;
         let fault_ms =

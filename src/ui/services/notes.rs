@@ -47,6 +47,12 @@ pub fn write(row: &Row<'_>, out: &mut dyn Write) -> fmt::Result {
 pub fn each(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     match row.condition() {
         Condition::Unknown => return Ok(()),
+        Condition::Failed if let Some(node) = row.owner() => emit(format_args!(
+            "only partly up: {} keeps the resources before the one that fails, and tries that again. After a repair, \
+             `service start {}` does so at once.",
+            row.snapshot.name(node),
+            row.name()
+        ))?,
         Condition::Waiting | Condition::Failed => waiting(row, emit)?,
         _ => held(row, emit)?,
     }

@@ -29,7 +29,7 @@ pub enum Condition {
     Stopped,
     /// It should run, and has no owner yet.
     Waiting,
-    /// It should run, and has failed on every node that may run it.
+    /// It should run, and has failed on every node that may run it. One of them may keep its earlier resources.
     Failed,
     /// This node has no quorum, and does not hold it.
     Unknown,
@@ -237,6 +237,7 @@ impl<'a> Row<'a> {
                 Condition::Unchecked
             }
             Some(State::Running) => Condition::Running,
+            Some(State::Starting) if self.owner().is_some_and(|it| self.report(it).is_partly_up()) => Condition::Failed,
             Some(State::Starting) => Condition::Starting,
             Some(State::Found) => Condition::Found,
             Some(_) => Condition::Stopping,

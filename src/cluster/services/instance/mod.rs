@@ -41,6 +41,9 @@ pub(super) enum Duty {
     Freeze,
 }
 
+/// Tells whether another node should get the service once this one has given it up so many times.
+type HasHeir<'a> = &'a dyn Fn(u8) -> bool;
+
 /// An operation whose result has not been evaluated yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct InFlight {
@@ -75,13 +78,19 @@ struct History {
     restarts: u16,
     window_end_ms: u64,
     give_ups: u8,
-    /// Why the service was given up, and when the pause ends.
+    /// Why the service was given up, and when the pause ends; `u64::MAX` until it has begun.
     pause: Option<(Failure, u64)>,
 }
 
 impl History {
     fn pause_ms(&self) -> u32 {
         PAUSE_MS << self.give_ups.saturating_sub(1).min(DOUBLINGS_MAX)
+    }
+
+    /// A pause begins after the stop. Otherwise a slow stop would use it up, and the service would never move.
+    fn begin_pause(&mut self, now_ms: u64) {
+        let end_ms = now_ms + u64::from(self.pause_ms());
+        self.pause = self.pause.map(|(failure, before_ms)| (failure, before_ms.min(end_ms)));
     }
 }
 
@@ -342,15 +351,22 @@ impl Instance {
     }
 
     /// Advances the state by the result of the last operation, and by the duty.
-    pub fn poll(&mut self, duty: Duty, node_obstacle: Option<Obstacle>, cx: &Context<'_>, effects: &mut dyn Effects) {
+    pub fn poll(
+        &mut self,
+        duty: Duty,
+        node_obstacle: Option<Obstacle>,
+        has_heir: HasHeir<'_>,
+        cx: &Context<'_>,
+        effects: &mut dyn Effects,
+    ) {
         self.duty = duty;
         if cx.lost_disk(&self.spec).is_some() && (self.may_have_written() || self.is_tainted()) {
             self.taint(cx, effects);
         }
         self.fault_ms.take_if(|fault_ms| cx.now_ms >= *fault_ms + self.spec.taint_ms(&cx.timing));
-        self.take_outcome(cx, effects);
+        self.take_outcome(has_heir, cx, effects);
         self.complete(cx, effects);
-        if matches!(self.state, State::Stopped | State::Found) {
+        if matches!(self.state, State::Stopped | State::Found | State::Starting) {
             self.history.pause.take_if(|(_, end_ms)| cx.now_ms >= *end_ms);
         }
         let report = self.report(node_obstacle, cx.now_ms);
@@ -391,12 +407,12 @@ impl Instance {
             _ if self.is_busy() => {}
             State::Starting if self.started == self.spec.all() => self.enter(State::Running, cx, effects),
             State::Stopping if self.stopping.restart_from.is_some_and(is_down_to) => {
+                self.history.begin_pause(cx.now_ms);
+
                 self.enter(State::Starting, cx, effects)
             }
             State::Stopping if self.held.is_empty() && self.unconfirmed_stop_ms().is_none_or(is_confirmed) => {
-                // The pause begins only now. Otherwise a slow stop would use it up, and the service would never move.
-                let end_ms = cx.now_ms + u64::from(self.history.pause_ms());
-                self.history.pause = self.history.pause.map(|(failure, _)| (failure, end_ms));
+                self.history.begin_pause(cx.now_ms);
                 if !self.is_owned() {
                     (self.history.last, self.has_swept) = (None, true);
                 }

@@ -1,6 +1,6 @@
 //! The operations on the resources of one service: which one is due, and what follows from its result.
 
-use super::{Duty, InFlight, Instance};
+use super::{Duty, HasHeir, InFlight, Instance};
 use crate::base::service::{Failure, Fault, Obstacle, OnStuck, Operation, Outcome, State};
 use crate::cluster::event::Op;
 use crate::cluster::services::context::{Context, Effects};
@@ -31,12 +31,13 @@ impl Instance {
             State::Unknown | State::Stopped | State::Found => {
                 (Operation::Probe, self.probes.due(urgent, cx.now_ms).filter(|_| node_obstacle.is_none()))
             }
-            State::Starting => {
+            // During a pause, the resources before the one that has failed are looked after as if the service ran.
+            State::Starting if !self.is_paused_at(self.spec.all().without(self.started).first()) => {
                 let waits = |index: &usize| self.spec.resources[*index].role == Role::Endpoint && !cx.endpoints_free;
                 let may_start = self.duty == Duty::Run && cx.lost_disk(&self.spec).is_none();
                 (Operation::Start, self.spec.all().without(self.started).first().filter(|it| may_start && !waits(it)))
             }
-            State::Running => {
+            State::Starting | State::Running => {
                 let checked = self.started.iter().filter(|index| !is_excused(Operation::Check, *index, &self.spec, cx));
                 (Operation::Check, checked.min_by_key(|index| self.due_ms[*index]).filter(is_due))
             }
@@ -45,6 +46,10 @@ impl Instance {
         if let Some(index) = index {
             self.begin(operation, index, cx, effects);
         }
+    }
+
+    fn is_paused_at(&self, resource: Option<usize>) -> bool {
+        self.history.pause.is_some_and(|(failure, _)| resource == Some(failure.resource.into()))
     }
 
     fn begin(&mut self, operation: Operation, index: usize, cx: &Context<'_>, effects: &mut dyn Effects) {
@@ -74,7 +79,7 @@ impl Instance {
         }
     }
 
-    pub(super) fn take_outcome(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) {
+    pub(super) fn take_outcome(&mut self, has_heir: HasHeir<'_>, cx: &Context<'_>, effects: &mut dyn Effects) {
         let Some(in_flight) = &mut self.in_flight else { return };
         in_flight.excused |= is_excused(in_flight.operation, in_flight.resource.into(), &self.spec, cx);
         // A cluster file system blocks its users until the view is active.
@@ -127,7 +132,7 @@ impl Instance {
             // With several addresses, the first one without a link stands for all.
             (Operation::Check, Some(Failure { fault: Fault::NoLink | Fault::Inactive, .. }))
                 if self.unfit.is_some() => {}
-            (_, Some(failure)) => self.failed(failure, excused, cx, effects),
+            (_, Some(failure)) => self.failed(failure, excused, has_heir, cx, effects),
         }
     }
 
@@ -147,7 +152,14 @@ impl Instance {
     }
 
     /// Handles a failed start, check or stop.
-    fn failed(&mut self, failure: Failure, excused: bool, cx: &Context<'_>, effects: &mut dyn Effects) {
+    fn failed(
+        &mut self,
+        failure: Failure,
+        excused: bool,
+        has_heir: HasHeir<'_>,
+        cx: &Context<'_>,
+        effects: &mut dyn Effects,
+    ) {
         let lasts = self.state == State::Stuck || failure.fault == Fault::Upgrading;
         if !(lasts && self.history.last == Some(failure)) {
             effects.log(ServiceEvent::Failed(self.spec.id, cx.me, failure));
@@ -187,13 +199,23 @@ impl Instance {
                 history.restarts += 1;
                 self.stop(Some(failure.resource), cx, effects);
             }
-            _ => {
-                history.give_ups = history.give_ups.saturating_add(1);
-                history.pause = Some((failure, u64::MAX));
-                effects.log(ServiceEvent::GaveUp(self.spec.id, history.pause_ms()));
-                self.stop(None, cx, effects);
-            }
+            _ => self.give_up(failure, has_heir, cx, effects),
         }
+    }
+
+    /// Leaves the service to a node that may do better. Without one, this node does what a single machine would: it
+    /// keeps what works, restarts what has crashed, and pauses only before it repeats a start that has failed.
+    fn give_up(&mut self, failure: Failure, has_heir: HasHeir<'_>, cx: &Context<'_>, effects: &mut dyn Effects) {
+        self.history.give_ups = self.history.give_ups.saturating_add(1);
+        let is_leaving = self.state == State::Stopping && self.stopping.restart_from.is_none();
+        let stays = !is_leaving && !has_heir(self.history.give_ups);
+        if stays && failure.operation == Operation::Check {
+            return self.stop(Some(failure.resource), cx, effects);
+        }
+        self.history.pause = Some((failure, u64::MAX));
+        effects.log(ServiceEvent::GaveUp(self.spec.id, self.history.pause_ms()));
+        let keeps_some = stays && self.held.first() < Some(failure.resource.into());
+        self.stop(keeps_some.then_some(failure.resource), cx, effects);
     }
 }
 

@@ -283,7 +283,9 @@ pub(super) fn v4_service_found_on_one_node_is_kept() {
 /// V4: somebody starts a service by hand that its node has just given up. It is supervised when the pause has ended.
 pub(super) fn v4_service_found_during_a_pause_is_adopted() {
     let mut world = running(&[ServiceSpec { restarts: 0, ..web(&[2]) }]);
-    world.end_resource(DAEMON);
+    world.add_defect(Defect::Fails(Start), set(&[2]), GROUP, 4 * S);
+    world.end_resource(GROUP);
+    reach(&mut world, "a start has failed", |world| times(world, Start, GROUP).len() == 2);
     reach(&mut world, "given up", |world| world.holders_of(GROUP).is_empty());
     [GROUP, MOUNT].into_iter().for_each(|resource| world.start_by_hand(node(2), resource));
     arrives(&mut world, 2);

@@ -162,3 +162,40 @@ pub(super) fn place_short_outage_of_everything_restarts_nothing() {
         assert_eq!((times(&world, Start, ADDRESS).len(), world.counters.self_fences.len()), (starts, 0));
     }
 }
+
+/// The last resource starts nowhere. The others stay up and are looked after, and the service moves only rarely.
+pub(super) fn place_failed_start_keeps_the_earlier_resources() {
+    let mut world = booting(Options::calm(3, true), &[web(&[2, 3])]);
+    world.add_defect(Defect::Fails(Start), set(&[2, 3]), ADDRESS, FOREVER);
+    wait(&mut world, 50 * S);
+    assert_eq!((times(&world, Start, DAEMON).len(), world.holders_of(DAEMON)), (2, set(&[3])));
+    world.end_resource(DAEMON);
+    wait(&mut world, 5 * S);
+    assert_eq!(times(&world, Start, DAEMON).len(), 3);
+    world.repair_resources();
+    world.add_defect(Defect::Fails(Start), set(&[3]), ADDRESS, FOREVER);
+    arrives(&mut world, 2);
+}
+
+/// A node that returns gets a service that is only partly up, without waiting for the end of a pause.
+pub(super) fn place_partly_started_service_moves_to_a_node_that_returns() {
+    let mut world = running(&[web(&[2, 3])]);
+    world.power_off(node(3));
+    world.add_defect(Defect::Fails(Start), set(&[2]), ADDRESS, FOREVER);
+    wait(&mut world, 10 * S);
+    world.end_resource(ADDRESS);
+    wait(&mut world, 160 * S);
+    assert!(times(&world, Stop, DAEMON).is_empty());
+    world.power_on(node(3), 0);
+    arrives(&mut world, 3);
+}
+
+/// The only node restarts a daemon at once, however often it crashes.
+pub(super) fn place_last_node_does_not_pause_after_a_crash() {
+    let mut world = running(&[web(&[2])]);
+    for _ in 0..6 {
+        world.end_resource(DAEMON);
+        wait(&mut world, 4 * S);
+    }
+    assert_eq!((times(&world, Start, DAEMON).len(), times(&world, Start, MOUNT).len()), (7, 1));
+}

@@ -31,6 +31,8 @@ const AT_A_TIME: usize = 6;
 const LINE_WITHIN: Duration = Duration::from_secs(120);
 /// A service that does not answer this long after the last line is lost.
 const SERVED_WITHIN: Duration = Duration::from_secs(30);
+/// A service that comes up only for a moment does not give this many answers in that time.
+const ANSWERS_MIN: usize = 50;
 /// The client connects this often, and gives up after as long.
 const EVERY: Duration = Duration::from_millis(100);
 const NODES: [u8; 2] = [1, 2];
@@ -283,7 +285,7 @@ impl Stage {
 
     fn is_served_within(&mut self, within: Duration) -> Result<bool> {
         let before = self.answers().len();
-        self.until(within, |stage| stage.answers().len() > before + 1)
+        self.until(within, |stage| stage.answers().len() >= before + ANSWERS_MIN)
     }
 
     fn start_client(&mut self, port: u16) -> Result<()> {

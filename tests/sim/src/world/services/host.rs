@@ -233,7 +233,8 @@ impl World {
             && operation != Operation::Probe
             && fault != Fault::Upgrading
         {
-            host.reasons.failed(service, (fault == Fault::NoLink || is_required(resource)).then_some(resource));
+            let lasts = fault == Fault::NoLink || is_required(resource) || operation == Operation::Start;
+            host.reasons.failed(service, lasts.then_some(resource));
             self.count_service(format!("failed {operation:?}s").to_lowercase());
         }
         Some(Input::ResourceDone(op, outcome))

@@ -31,7 +31,7 @@ pub(super) struct Reasons {
     /// lasts, so only a start under another view ends a reason.
     by_service: BTreeMap<u16, Option<ViewId>>,
     view: Option<ViewId>,
-    /// The resources that lack a link or a requirement, until a check passes. They may cost their service the node.
+    /// The resources that did not start, or lack a link or a requirement, until a check passes. Their service may move.
     unfit: BTreeSet<Resource>,
     /// When a data disk has last failed or been silent, or a resource has reported an I/O error.
     pub disk_fault: Option<Micros>,
