@@ -12,7 +12,6 @@ use super::term::finish;
 use crate::api::report::{Nodes, Services};
 use crate::api::{Client, Exit, Failure};
 use crate::config::blob;
-use crate::config::service::Kind;
 use crate::drv::mount::{self, Report, Wanted};
 use crate::drv::os::{clock, process, program};
 use crate::resource;
@@ -86,10 +85,8 @@ fn guard_units(file: &str, units: &str) -> Result<Exit, Failure> {
     let bytes = std::fs::read(file).map_err(|why| unguarded(&why))?;
     let cluster = blob::decode(&bytes).map_err(|why| unguarded(&why))?;
     for service in cluster.services.iter() {
-        for kind in service.kinds() {
-            if let Kind::Unit(name) = kind {
-                Unit(&name).guard_in(units).map_err(|why| unguarded(&why))?;
-            }
+        for name in service.kinds().flat_map(|kind| unit::guarded_by(&kind)) {
+            Unit(&name).guard_in(units).map_err(|why| unguarded(&why))?;
         }
     }
     Ok(Exit::Ok)

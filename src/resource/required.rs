@@ -1,11 +1,10 @@
 //! Mount points and units that a service requires of its node (rule S10). They are only ever looked at.
 
-use std::fmt::Write;
 use std::path::{Component, PathBuf};
 use std::{fs, io};
 
 use super::context::{Context, Resource};
-use super::unit::Unit;
+use super::unit::{self, Unit};
 use crate::base::service::{Fault, Outcome};
 use crate::config::service::Required;
 use crate::drv::mount;
@@ -60,22 +59,12 @@ impl Resource for Required {
     }
 }
 
-/// Its name in systemd (systemd.unit(5), "String Escaping for Inclusion in Unit Names").
+/// Its name in systemd.
 pub fn unit_of(required: &Required) -> String {
-    let directory = match required {
-        Required::Mount { directory, .. } => directory,
-        Required::Unit(name) => return name.to_string(),
-    };
-    let mut name = String::new();
-    for c in directory.trim_matches('/').chars() {
-        match c {
-            '/' => name.push('-'),
-            '.' if !name.is_empty() => name.push(c),
-            _ if c.is_ascii_alphanumeric() || ":_".contains(c) => name.push(c),
-            _ => _ = write!(name, "\\x{:02x}", u32::from(c)),
-        }
+    match required {
+        Required::Mount { directory, .. } => unit::escape(directory) + ".mount",
+        Required::Unit(name) => name.to_string(),
     }
-    name + ".mount"
 }
 
 #[cfg(test)]

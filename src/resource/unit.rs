@@ -1,5 +1,6 @@
 //! A systemd unit. A drop-in lets it start only while a file exists that the owner of its service creates (rule V4).
 
+use std::fmt::Write;
 use std::path::Path;
 use std::{fs, io};
 
@@ -7,6 +8,7 @@ use super::cgroup::Cgroup;
 use super::context::{Context, Resource};
 use super::packages;
 use crate::base::service::{Fault, Operation, Outcome};
+use crate::config::service::Kind;
 
 /// Exists if systemd manages this machine (sd_booted(3)).
 const BOOTED: &str = "/run/systemd/system";
@@ -30,6 +32,31 @@ pub fn take_over_guards() -> io::Result<()> {
 /// True after [`take_over_guards`]. Until then the package's generator guards the units.
 pub fn agent_guards() -> bool {
     Path::new(OWNED).exists()
+}
+
+/// A mount point as the stem of a unit's name (systemd.unit(5), "String Escaping for Inclusion in Unit Names").
+pub(super) fn escape(directory: &str) -> String {
+    let mut name = String::new();
+    for c in directory.trim_matches('/').chars() {
+        match c {
+            '/' => name.push('-'),
+            '.' if !name.is_empty() => name.push(c),
+            _ if c.is_ascii_alphanumeric() || ":_".contains(c) => name.push(c),
+            _ => _ = write!(name, "\\x{:02x}", u32::from(c)),
+        }
+    }
+    name
+}
+
+/// The units that must not start without this resource. A line of /etc/fstab makes two for a mount point, which even
+/// with `noauto` are pulled in by `RequiresMountsFor=`, before the assertion of the daemon's own unit is tested.
+pub fn guarded_by(kind: &Kind) -> Vec<String> {
+    let directory = match kind {
+        Kind::Unit(name) => return vec![name.to_string()],
+        Kind::Mount { directory, .. } => Some(directory.as_str()),
+        _ => kind.file_system_parameter("directory"),
+    };
+    directory.into_iter().flat_map(|path| [".mount", ".automount"].map(|suffix| escape(path) + suffix)).collect()
 }
 
 /// A unit, by its full name.

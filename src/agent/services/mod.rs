@@ -118,10 +118,10 @@ impl Resources {
     /// Writes or removes the drop-in of each unit that this definition names, as the present ones need it. They are in
     /// /run, which does not block.
     fn update_drop_ins(&mut self, changed: &Service) {
-        for name in changed.kinds().filter(|_| !self.emulated).filter_map(|kind| unit_of(&kind)) {
+        for name in changed.kinds().filter(|_| !self.emulated).flat_map(|kind| units_of(&kind)) {
             let kinds = self.services.iter().flat_map(|(service, _)| service.kinds());
-            let uses = kinds.filter(|kind| unit_of(kind).as_ref() == Some(&name));
-            let updated = match uses.map(|kind| matches!(kind, Kind::Unit(_))).max() {
+            let uses = kinds.filter(|kind| units_of(kind).contains(&name));
+            let updated = match uses.map(|kind| !matches!(kind, Kind::Requires(_))).max() {
                 Some(true) => Unit(&name).guard(),
                 Some(false) if self.has_booted => Unit(&name).keep_for_services(),
                 Some(false) => Ok(()),
@@ -231,11 +231,7 @@ impl Resources {
     }
 }
 
-/// The systemd unit that a resource starts or requires.
-fn unit_of(kind: &Kind) -> Option<String> {
-    match kind {
-        Kind::Unit(name) => Some(name.to_string()),
-        Kind::Requires(what) => Some(required::unit_of(what)),
-        _ => None,
-    }
+/// The systemd units that a resource guards or requires.
+fn units_of(kind: &Kind) -> Vec<String> {
+    if let Kind::Requires(what) = kind { vec![required::unit_of(what)] } else { unit::guarded_by(kind) }
 }

@@ -169,6 +169,13 @@ impl Kind {
         }
     }
 
+    /// A parameter of the resource, if it is the agent Filesystem.
+    pub fn file_system_parameter(&self, name: &str) -> Option<&str> {
+        let Kind::Agent { agent, parameters, .. } = self else { return None };
+        let value = parameters.split('\0').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
+        value.filter(|_| agent.ends_with(":Filesystem"))
+    }
+
     /// `kind` in the configuration.
     pub const fn as_str(&self) -> &'static str {
         match self {

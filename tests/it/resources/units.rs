@@ -228,3 +228,21 @@ fn a_required_mount_is_ordered_before_the_services_only_after_the_boot() {
         assert!(drop_in().ends_with("[Unit]\nBefore=quorate-services.service"));
     });
 }
+
+#[test]
+fn systemd_cannot_mount_the_file_system_of_a_service() {
+    isolated(|| {
+        let (device, directory, none) = (text("/dev/sdb"), text("/srv/db"), text(""));
+        let mount = Kind::Mount { device, directory, file_system: text(""), options: text(""), remove: none };
+        let agent =
+            Kind::Agent { agent: text("heartbeat:Filesystem"), name: text(""), parameters: text("directory=/w") };
+        let mut cluster = Lab::new("resources", 1, |_| ()).cluster.clone();
+        configure(&mut cluster, &service(&[mount, agent].map(resource)));
+        Resources::new(&cluster, cluster.nodes[0].id, false);
+        for unit in ["srv-db.mount", "srv-db.automount", "w.mount"] {
+            assert!(
+                read(&format!("/run/systemd/system.control/{unit}.d/50-quorate.conf")).contains("AssertPathExists")
+            );
+        }
+    });
+}
