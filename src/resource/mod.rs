@@ -68,7 +68,9 @@ pub fn serve() -> bool {
 fn operate(resource: &dyn Resource, cx: &Context<'_>) {
     let result = match cx.task.operation {
         Operation::Probe => match resource.probe(cx) {
-            Ok(Outcome::Found) if cx.task.exclusive => Ok(Outcome::FoundExclusive),
+            Ok(Outcome::Found) if cx.task.exclusive && !mount::is_mistaken(&cx.task.kind) => {
+                Ok(Outcome::FoundExclusive)
+            }
             result => result,
         },
         Operation::Start => resource.start(cx).map(|()| Outcome::Done),

@@ -15,6 +15,7 @@ use super::io_errors::{self, Witness};
 use super::task::DiskWork;
 use super::{device, file_system, mount_point, users};
 use crate::base::service::{Fault, Outcome};
+use crate::config::service::Kind;
 use crate::drv::mount::{self, MountTable};
 use crate::drv::sys;
 
@@ -131,19 +132,32 @@ impl Mount<'_> {
         })
     }
 
+    fn require_place(&self, path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
+        device::require_fenced(path, cx)?;
+        match mount::mounted(self.directory) {
+            Ok(Some(kind)) => {
+                Err(cx.fault(Fault::Busy, format_args!("another {kind} is mounted on {}", self.directory)))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Rule S3: mounts a file system that a failed stop has left alive in another namespace. The kernel uses the same
+    /// superblock, so it needs no check.
+    fn mount_again(&self, path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
+        self.require_place(path, cx)?;
+        let file = File::open(path).map_err(|error| cx.cannot("open", self.device, error))?;
+        self.mount(path, file_system::identify(&file, self.device, self.file_system, cx)?, cx)
+    }
+
     /// Checks that nothing is in the way of mounting the device, and returns the type of its file system.
     fn inspect(&self, path: &Path, cx: &Context<'_>) -> Result<&str, Fault> {
-        device::require_fenced(path, cx)?;
-        if let Ok(Some(kind)) = mount::mounted(self.directory) {
-            return Err(cx.fault(Fault::Busy, format_args!("another {kind} is mounted on {}", self.directory)));
-        }
+        self.require_place(path, cx)?;
         let file = device::open_exclusively(path).map_err(|error| cx.cannot("open", self.device, error))?;
         file_system::identify(&file, self.device, self.file_system, cx)
     }
 
-    /// Checks and mounts the file system.
     fn mount(&self, path: &Path, kind: &str, cx: &Context<'_>) -> Result<(), Fault> {
-        file_system::repair(path, kind, cx)?;
         let directory = self.create_directory(cx)?;
         let target = mount_point::path_of(&directory);
         let (flags, data) = mount::split(kind, self.options);
@@ -274,6 +288,9 @@ impl Resource for Mount<'_> {
             self.errors(&mounted, &root, cx).inspect(cx);
             return Ok(());
         }
+        if let Some(path) = device::held(cx).filter(|path| is_mounted_out_of_sight(path)) {
+            return self.mount_again(&path, cx);
+        }
         let is_ready = || device::find(self.device).is_some_and(|path| is_free(&path));
         while !is_ready() && cx.elapsed_ms() < SETTLE_MS && cx.may_retry() {}
         let path = device::find(self.device).ok_or(Fault::NoDevice)?;
@@ -282,7 +299,8 @@ impl Resource for Mount<'_> {
         let witness = Witness::open(Some(&path));
         witness.forget();
         cx.remember(|memory| memory.unconfirmed_writes = true);
-        if let Err(fault) = cx.on_disk(DiskWork::Repair, || self.mount(&path, kind, cx)) {
+        let check_and_mount = || file_system::repair(&path, kind, cx).and_then(|()| self.mount(&path, kind, cx));
+        if let Err(fault) = cx.on_disk(DiskWork::Repair, check_and_mount) {
             witness.confirm(self.device, cx);
             return Err(if cx.memory().io_error { Fault::Io } else { fault });
         }
@@ -340,6 +358,12 @@ pub fn is_earlier_missing(cx: &Context<'_>) -> bool {
 /// Thaws the earlier mounts of the service, so that a daemon that writes to them can end.
 pub fn thaw_earlier(cx: &Context<'_>) {
     earlier(cx).flatten().for_each(|mounted| mounted.thaw(cx));
+}
+
+/// True for the agent Filesystem if its device is known to be unused. Its `monitor` says "running" for any mount on its
+/// directory, which is no conflict.
+pub fn is_mistaken(kind: &Kind) -> bool {
+    kind.file_system_parameter("device").is_some_and(|device| device.starts_with("/dev/") && is_free(Path::new(device)))
 }
 
 /// True if no file system of this kernel can write to the device. A successful umount(2) does not prove that.

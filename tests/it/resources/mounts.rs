@@ -407,6 +407,35 @@ fn a_volume_group_is_taken_over_before_it_is_activated() {
     });
 }
 
+#[test]
+fn a_mount_that_another_namespace_has_kept_from_its_stop_is_started_again() {
+    isolated(|| {
+        let (mut rig, _disk) = formatted("");
+        rig.expect(Start, Done);
+        let _sandbox = Background::sleep("echo kept >/run/www/file; exec unshare --mount sleep 600");
+        rig.limit_ms = 300;
+        rig.expect(Stop, Failed(Busy));
+        assert_eq!(read("/run/www/file"), "");
+        rig.expect(Start, Done);
+        rig.expect(Check, Done);
+        assert_eq!(read("/run/www/file"), "kept");
+    });
+}
+
+#[test]
+fn the_agent_filesystem_finds_a_conflict_only_if_its_device_is_in_use() {
+    isolated(|| {
+        let (mount, disk) = formatted("");
+        script("/run/ocf/resource.d/heartbeat/Filesystem", "exit 0");
+        let parameters = text(&format!("device={}", disk.path));
+        let mut rig = Rig::new(Kind::Agent { agent: text("heartbeat:Filesystem"), name: text(""), parameters });
+        rig.task.exclusive = true;
+        rig.expect(Probe, Found);
+        mount.expect(Start, Done);
+        rig.expect(Probe, FoundExclusive);
+    });
+}
+
 /// With FUSE any user chooses that text.
 #[test]
 fn the_name_of_the_device_as_the_source_of_another_mount_is_no_finding() {
