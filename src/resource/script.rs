@@ -15,6 +15,8 @@ use crate::drv::os::clock;
 const RETRY_PERCENT: u64 = 50;
 /// The most that it gets with `trust_stop`, where nothing tells it from a process that was left behind.
 const TRUSTED_GRACE_MS: u64 = 15_000;
+/// The time that a stray gets to end after a successful `stop`.
+const STRAY_GRACE_MS: u64 = 5_000;
 /// The agent reaps a daemon that has died within this time. Until then `kill -0` finds it.
 const REAPED_WITHIN_MS: u64 = 1_500;
 /// If a check is this late, as after `service freeze`, an empty cgroup no longer shows that the daemon has died.
@@ -60,6 +62,12 @@ impl Scripted<'_> {
         }
     }
 
+    /// The status a moment later, for a check that doubts the first answer.
+    fn status_again(&self, cx: &Context<'_>) -> Status {
+        while cx.elapsed_ms() < REAPED_WITHIN_MS && cx.may_retry_until(RETRY_PERCENT) {}
+        self.0.status(cx)
+    }
+
     /// Runs `stop`, and empties the cgroup. Returns the result of `stop`, and whether processes had to be signalled.
     fn stop_processes(&self, cx: &Context<'_>) -> Result<(Result<(), Fault>, bool), Fault> {
         let cgroup = Cgroup::of_resource(cx);
@@ -98,11 +106,10 @@ impl Scripted<'_> {
             // Such a script may always say that, and then fail to stop what does not run.
             Some(Status::Running) if may_be_early && task.trust_stop => _ = self.stop(cx),
             Some(Status::Running) if may_be_early => {
-                cx.remember(|memory| memory.active = true);
-                self.stop(cx)?;
                 cx.forget();
-                cx.note(format_args!("stopped a daemon that may have begun before its file system was mounted"));
-                return Ok(());
+                cx.note(format_args!("stopping a daemon that may have begun before its file system was mounted"));
+                cx.remember(|memory| memory.active = true);
+                return self.stop(cx);
             }
             _ => {}
         }
@@ -174,10 +181,9 @@ impl Resource for Scripted<'_> {
             Some(seen_ms) if clock::boottime_ms() > seen_ms + u64::from(cx.task.check_ms) + UNWATCHED_MS => {
                 cx.remember_contained(false);
             }
-            Some(_) if status == Status::Running => {
-                while cx.elapsed_ms() < REAPED_WITHIN_MS && cx.may_retry_until(RETRY_PERCENT) {}
-                status = self.0.status(cx);
-            }
+            Some(_) if status == Status::Running => status = self.status_again(cx),
+            // The script may have failed by itself, as one that asks systemd does while that restarts.
+            None if status != Status::Running => status = self.status_again(cx),
             _ => {}
         }
         match status {
@@ -195,12 +201,21 @@ impl Resource for Scripted<'_> {
         }
         let (stopped, signalled) = self.stop_processes(cx)?;
         let mut status = self.status_after(stopped, cx);
-        while status == Status::Running && (stopped.is_ok() || signalled) && cx.may_retry_until(WAIT_PERCENT) {
+        let Memory { active, started, .. } = cx.memory();
+        // Rule S9: any user can run a process that `status` takes for the daemon. A stray does no harm beside an owner,
+        // so one that has outlived a successful `stop` bars no fail-over either.
+        let is_harmless = active && !started && stopped.is_ok() && !cx.task.exclusive && !cx.task.outside;
+        let end_ms = if is_harmless { cx.elapsed_ms() + STRAY_GRACE_MS } else { u64::MAX };
+        let may_be_ending = || (stopped.is_ok() || signalled) && cx.elapsed_ms() < end_ms;
+        while status == Status::Running && may_be_ending() && cx.may_retry_until(WAIT_PERCENT) {
             status = self.0.status(cx);
         }
-        let active = cx.memory().active;
         let (is_proven, fault) = match status {
             Status::Stopped => return Ok(()),
+            Status::Running if is_harmless => {
+                cx.note(format_args!("`status` still says \"running\", of something that the cluster has not started"));
+                return Ok(());
+            }
             Status::Running => {
                 // The cgroup is empty, so whatever runs is outside it.
                 cx.remember_contained(false);

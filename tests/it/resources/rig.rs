@@ -161,9 +161,9 @@ impl Rig {
         Rig { task, limit_ms: LONG_MS.into(), memory: Rc::default() }
     }
 
-    /// Forgets earlier operations, except for whether the resource was started or found.
+    /// Forgets earlier operations, except for whether the resource was started.
     pub fn assume(&self, active: bool) {
-        self.memory.set(Memory { active, ..Memory::default() });
+        self.memory.set(Memory { active, started: active, ..Memory::default() });
     }
 
     pub fn begin(&self, operation: Operation) -> Running {

@@ -94,7 +94,9 @@ fn a_daemon_that_may_have_begun_before_its_mount_is_stopped_by_the_start() {
             let mut rig = Rig::new(Kind::Program(text("/run/init")));
             rig.task.mounts.extend((mount == "own").then(|| [text("/run/disk"), text("/run/www")]));
             rig.task.requires_a_mount = mount == "required";
-            rig.assume(was_found);
+            if was_found {
+                rig.expect(Probe, Found);
+            }
             rig.expect(Start, outcome);
             assert_eq!(read("/run/calls"), calls, "{mount} mount, found: {was_found}");
             if outcome == Done {
@@ -103,5 +105,33 @@ fn a_daemon_that_may_have_begun_before_its_mount_is_stopped_by_the_start() {
                 assert_eq!(read("/run/calls"), format!("{calls}\nstart"));
             }
         }
+    });
+}
+
+#[test]
+fn a_stray_that_outlives_a_successful_stop_is_left_alone_unless_it_could_do_harm() {
+    isolated(|| {
+        for (stop_code, change, want) in [
+            (0, (|_| ()) as fn(&mut Rig), Done),
+            (1, |_| (), Failed(Exit(1))),
+            (0, |rig| rig.task.exclusive = true, Failed(Busy)),
+            (0, |rig| rig.task.outside = true, Failed(Busy)),
+            (0, |rig| _ = rig.expect(Start, Done), Failed(Busy)),
+        ] {
+            script("/run/init", &format!("[ $1 != stop ] || exit {stop_code}"));
+            let mut rig = Rig::new(Kind::Program(text("/run/init")));
+            rig.expect(Probe, Found);
+            change(&mut rig);
+            rig.limit_ms = 300;
+            rig.expect(Stop, want);
+        }
+    });
+}
+
+#[test]
+fn one_failed_status_of_a_daemon_that_may_be_alive_is_no_failed_check() {
+    isolated(|| {
+        script("/run/init", "[ -e /run/asked ] || { touch /run/asked; exit 3; }");
+        Rig::new(Kind::Program(text("/run/init"))).expect(Check, Done);
     });
 }
