@@ -88,7 +88,7 @@ pub struct Memory {
     pub contained_ms: Option<u64>,
     /// Its last start ran without a cgroup.
     pub untracked: bool,
-    /// The last stop of a script has not ended its processes in time.
+    /// The last stop of a script or a unit has not ended its processes in time.
     pub stop_interrupted: bool,
     /// The device of a mount that was started or found. Its name may vanish, or lead to another.
     pub device: Option<DeviceId>,

@@ -144,7 +144,7 @@ impl Unit<'_> {
 
     fn show(&self, cx: &Context<'_>) -> Result<Properties, Fault> {
         let names =
-            "--property=LoadState,ActiveState,RemainAfterExit,Result,InvocationID,MainPID,ControlGroup,ConsistsOf";
+            "--property=LoadState,ActiveState,RemainAfterExit,Result,InvocationID,MainPID,ControlGroup,ConsistsOf,Job";
         self.systemctl("show", names, cx).map(Properties)
     }
 
@@ -230,7 +230,7 @@ impl Resource for Unit<'_> {
         owned.map_err(|error| cx.cannot("write in", OWNED, error))?;
         let was_active = cx.memory().active;
         // A start that is killed may have started anything.
-        cx.remember(|memory| memory.active = true);
+        cx.remember(|memory| (memory.active, memory.stop_interrupted) = (true, false));
         // systemctl also succeeds if a condition of the unit is not met.
         let started = self.systemctl("start", "--job-mode=replace", cx).and_then(|_| self.check(cx));
         if started.is_err() {
@@ -247,7 +247,11 @@ impl Resource for Unit<'_> {
         if self.is_unchanged() {
             return Ok(());
         }
-        let unit = self.show(cx)?;
+        let mut unit = self.show(cx)?;
+        // A pending job, as of an admin's `systemctl restart`, would be cancelled by a stop.
+        while !unit.is_active() && !unit.get("Job").is_empty() && cx.may_retry() {
+            unit = self.show(cx)?;
+        }
         if !unit.is_active() {
             let was_stopped = cx.task.operation == Operation::Check && unit.get("Result") == "success";
             let fault = if was_stopped { packages::stopped(false, cx) } else { Fault::NotRunning };
@@ -271,6 +275,14 @@ impl Resource for Unit<'_> {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(cx.cannot("write in", OWNED, error)),
             _ => {}
         }
+        if cx.memory().stop_interrupted
+            && let unit = self.show(cx)?
+            && unit.get("ActiveState") == "deactivating"
+        {
+            // The daemon has had its time, and systemd may be willing to wait much longer.
+            unit.cgroup(cx)?.map_or(Ok(()), |cgroup| cgroup.kill(cx))?;
+        }
+        cx.remember(|memory| memory.stop_interrupted = true);
         // systemctl does not wait for the parts. One that has failed does not keep the others from being stopped.
         let mut clean = Ok(());
         self.with_parts(|part| {

@@ -1,26 +1,57 @@
-//! Asks the OCF resource agents of this machine for their meta-data.
+//! Asks the OCF resource agents of this machine for their meta-data, and its systemd for the time limits of units.
 
 use std::process::{Command, Stdio};
 
 use super::xml::{self, Element};
 use crate::config::schema::text::Advice;
+use crate::config::service::Kind;
 use crate::drv::os::program;
-use crate::resource::ocf;
+use crate::resource::{ocf, unit};
 
 /// An agent only has to print a text.
 const TIMEOUT_S: &str = "20";
 
-/// The advice of the agent `provider:type`. `None` if it is not installed here, or gives none.
-pub fn advice(agent: &str) -> Option<Advice> {
+/// A unit may wait for its daemon for ever. A fail-over waits for a stop, so that gets no more than this by default.
+const UNIT_STOP_MS_MAX: u32 = 900_000;
+
+/// The advice for an agent or a unit. `None` if it is not installed here, or gives none.
+pub fn advice(kind: &Kind) -> Option<Advice> {
+    match kind {
+        Kind::Agent { agent, .. } => of_agent(agent),
+        Kind::Unit(name) if unit::has_systemd() => {
+            let properties = "--property=LoadState,TimeoutStartUSec,TimeoutStopUSec";
+            of_unit(&output(&["systemctl", "show", properties, "--", name])?)
+        }
+        _ => None,
+    }
+}
+
+fn output(argv: &[&str]) -> Option<String> {
+    let mut command = Command::new("timeout");
+    command.args(["--signal=KILL", TIMEOUT_S]).args(argv).stderr(Stdio::null());
+    let output = command.env_clear().env("PATH", program::PATH).env("OCF_ROOT", ocf::root()).output().ok()?;
+    Some(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// The unit's own limits and a tenth more, so that systemd acts first.
+fn of_unit(properties: &str) -> Option<Advice> {
+    let get = |name: &str| properties.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
+    let limit_ms = |name| {
+        // systemd writes "1min 30s" or "infinity".
+        let ms = get(name)?.split(' ').map(|part| xml::time_ms(part).unwrap_or(u32::MAX)).fold(0, u32::saturating_add);
+        Some(ms.saturating_add(ms / 10))
+    };
+    let timeouts_ms = [limit_ms("TimeoutStartUSec")?, limit_ms("TimeoutStopUSec")?.min(UNIT_STOP_MS_MAX), 0];
+    (get("LoadState") == Some("loaded")).then(|| Advice { timeouts_ms, ..Advice::default() })
+}
+
+fn of_agent(agent: &str) -> Option<Advice> {
     // A file that is only being checked must not choose a program outside the agents' directory.
     let is_plain = |part: &str| !part.starts_with('.') && !part.contains('/');
     if !agent.split(':').all(is_plain) || !std::fs::exists(ocf::path(agent)).ok()? {
         return None;
     }
-    let mut command = Command::new("timeout");
-    command.args(["--signal=KILL", TIMEOUT_S, &ocf::path(agent), "meta-data"]).stderr(Stdio::null());
-    let output = command.env_clear().env("PATH", program::PATH).env("OCF_ROOT", ocf::root()).output().ok()?;
-    parse(&String::from_utf8_lossy(&output.stdout))
+    parse(&output(&[&ocf::path(agent), "meta-data"])?)
 }
 
 fn parse(text: &str) -> Option<Advice> {
@@ -68,6 +99,17 @@ mod tests {
         assert_eq!(limits("check_ms = 10000"), Some([90_000, 120_000, 45_000]));
         assert_eq!(limits("stop_ms = 60000"), Some([90_000, 60_000, 45_000]));
         assert_eq!(service("check_ms = 10000").digest(), service("stop_ms = 60000").digest());
+    }
+
+    #[test]
+    fn a_unit_advises_its_own_limits() {
+        let of = |state, start, stop| {
+            let shown = format!("TimeoutStartUSec={start}\nTimeoutStopUSec={stop}\nLoadState={state}\n");
+            of_unit(&shown).map(|advice| advice.timeouts_ms)
+        };
+        assert_eq!(of("loaded", "15min", "1min 30s"), Some([990_000, 99_000, 0]));
+        assert_eq!(of("loaded", "infinity", "1h"), Some([u32::MAX, UNIT_STOP_MS_MAX, 0]));
+        assert_eq!(of("not-found", "1min 30s", "1min 30s"), None);
     }
 
     #[test]

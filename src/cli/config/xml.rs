@@ -36,17 +36,21 @@ impl Element {
 
     /// An attribute that is a time as OCF and rgmanager write it: a number of seconds, or one with a unit.
     pub fn time_ms(&self, name: &str) -> Option<u32> {
-        let time = self.get(name)?;
-        let unit = time.trim_start_matches(|c: char| c.is_ascii_digit());
-        let unit_ms = match unit.to_ascii_lowercase().as_str() {
-            "ms" => 1,
-            "" | "s" | "sec" => 1_000,
-            "m" | "min" => 60_000,
-            "h" => 3_600_000,
-            _ => return None,
-        };
-        Some(time.strip_suffix(unit)?.parse::<u32>().ok()?.saturating_mul(unit_ms))
+        time_ms(self.get(name)?)
     }
+}
+
+/// A number of seconds, or one with a unit.
+pub fn time_ms(time: &str) -> Option<u32> {
+    let unit = time.trim_start_matches(|c: char| c.is_ascii_digit());
+    let unit_ms = match unit.to_ascii_lowercase().as_str() {
+        "ms" => 1,
+        "" | "s" | "sec" => 1_000,
+        "m" | "min" => 60_000,
+        "h" => 3_600_000,
+        _ => return None,
+    };
+    Some(time.strip_suffix(unit)?.parse::<u32>().ok()?.saturating_mul(unit_ms))
 }
 
 /// A reader that counts lines and fails on an oversized file.

@@ -27,8 +27,8 @@ pub struct Advice {
     pub timeouts_ms: [u32; 3],
 }
 
-/// Finds the meta-data of the agent `provider:type`. The name has not been checked yet.
-pub type Advisor = fn(&str) -> Option<Advice>;
+/// Finds the meta-data of an agent, or the time limits of a unit. Their names have not been checked yet.
+pub type Advisor = fn(&Kind) -> Option<Advice>;
 
 /// Raises the timeouts that the resource at `path` leaves to their defaults, and checks the names of its parameters.
 pub(super) fn follow(
@@ -38,19 +38,17 @@ pub(super) fn follow(
     entries: &Entries,
     findings: &mut Findings,
 ) {
-    let Resource { kind: Kind::Agent { agent, parameters, .. }, start_ms, stop_ms, check_timeout_ms, .. } = resource
-    else {
-        return;
-    };
-    let Some(advice) = advisor(agent) else { return };
+    let Resource { kind, start_ms, stop_ms, check_timeout_ms, .. } = resource;
+    let Some(advice) = advisor(kind) else { return };
     let limits = [("start_ms", start_ms), ("stop_ms", stop_ms), ("check_timeout_ms", check_timeout_ms)];
     for ((key, limit_ms), advised_ms) in limits.into_iter().zip(advice.timeouts_ms) {
         if !entries.has(&std::format!("{path}.{key}")) {
             *limit_ms = advised_ms.clamp(*limit_ms, LIMIT_MS_MAX);
-        } else if *limit_ms <= advised_ms / 100 {
-            findings.warn(refuse!("{path}.{key}"; "{agent} advises {advised_ms}"; "write milliseconds, not seconds"));
+        } else if *limit_ms <= advised_ms.min(LIMIT_MS_MAX) / 1000 {
+            findings.warn(refuse!("{path}.{key}"; "this is far less than is advised"; "write milliseconds"));
         }
     }
+    let Kind::Agent { agent, parameters, .. } = kind else { return };
     let names = || (1..).zip(parameters.split('\0')).filter_map(|(at, pair)| Some((at, pair.split_once('=')?.0)));
     let known = || advice.parameters.iter().map(String::as_str);
     let is_known = |name: &str| known().any(|it| it == name) || COMMON.iter().any(|start| name.starts_with(start));

@@ -13,6 +13,7 @@ use quorate::resource::unit::Unit;
 use super::agent::{configure, resource, service};
 use super::rig::{Background, Rig, exists, isolated, own_cgroup, read, script, sh, text};
 use crate::support::lab::Lab;
+use crate::support::process::wait_until;
 
 /// The state of a unit is in /run/UNIT.state, and the one that a stop leaves in /run/UNIT.after. The lines of
 /// /run/UNIT.more come before the other properties.
@@ -70,7 +71,7 @@ fn a_unit_may_start_only_between_its_start_and_its_stop() {
         rig.task.shutting_down = true;
         rig.expect(Stop, Done);
         let calls = read("/run/calls");
-        assert!(calls.starts_with("stop barred --job-mode=ignore-dependencies") && calls.contains("reset-failed"));
+        assert!(calls.contains("stop barred --job-mode=ignore-dependencies") && calls.contains("reset-failed"));
 
         for (state, fault) in [("not-found", NotInstalled), ("masked", Misconfigured)] {
             sh(&format!("echo LoadState={state} >/run/web.service.more"));
@@ -183,6 +184,33 @@ fn a_failed_start_of_such_a_unit_may_have_left_a_daemon_that_no_mount_stops() {
             rig.expect(Start, Failed(NotRunning));
             rig.expect(Stop, stop);
         }
+    });
+}
+
+#[test]
+fn a_stop_that_systemd_does_not_end_is_followed_by_sigkill() {
+    isolated(|| {
+        let rig = web();
+        rig.expect(Start, Done);
+        let worker = process_of("web.service", "TERM");
+        sh("echo deactivating >/run/web.service.after");
+        rig.expect(Stop, Failed(Busy));
+        assert!(!has_ended(&worker));
+        sh("rm /run/web.service.after");
+        assert!(rig.expect(Stop, Done).starts_with("sent SIGKILL"));
+    });
+}
+
+#[test]
+fn a_check_waits_for_the_restart_of_an_admin() {
+    isolated(|| {
+        let rig = web();
+        rig.expect(Start, Done);
+        sh("echo activating >/run/web.service.state; echo Job=7 >/run/web.service.more; rm /run/calls");
+        let check = rig.begin(Check);
+        wait_until("the check asks again", || read("/run/calls").lines().count() >= 3);
+        sh("echo active >/run/next; mv /run/next /run/web.service.state");
+        check.expect(Done);
     });
 }
 
