@@ -201,12 +201,20 @@ pub fn units(path: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// The sectors that the device with this `dev_t` has read and written so far (Documentation/block/stat.rst).
+/// The sectors that the device with this `dev_t` has read and written so far (Documentation/block/stat.rst). A logical
+/// volume counts a request of many megabytes only when all of it is done, so its physical volumes stand in for it.
 pub fn sectors_moved(number: u64) -> Option<(u64, u64)> {
-    let path = format!("/sys/dev/block/{}:{}/stat", rustix::fs::major(number), rustix::fs::minor(number));
-    let counters = fs::read_to_string(path).ok()?;
-    let field = |index| counters.split_ascii_whitespace().nth(index)?.parse().ok();
-    field(2).zip(field(6))
+    let device = PathBuf::from(format!("/sys/dev/block/{}:{}", rustix::fs::major(number), rustix::fs::minor(number)));
+    let of = |device: PathBuf| {
+        let counters = fs::read_to_string(device.join("stat")).ok()?;
+        let field = |index| counters.split_ascii_whitespace().nth(index)?.parse::<u64>().ok();
+        field(2).zip(field(6))
+    };
+    if !fs::read_to_string(device.join("dm/uuid")).is_ok_and(|uuid| uuid.starts_with("LVM-")) {
+        return of(device);
+    }
+    let below = fs::read_dir(device.join("slaves")).ok()?.filter_map(|entry| of(entry.ok()?.path()));
+    below.reduce(|sum, (read, written)| (sum.0 + read, sum.1 + written))
 }
 
 /// True if the kernel has removed this device, or all that it is stacked on. `path` has the kernel's name for it, which
