@@ -248,8 +248,15 @@ fn is_stopped_locally(service: usize, overview: &Overview<'_>) -> bool {
 fn end_conflict(service: usize, first: NodeId, overview: &Overview<'_>) -> Decision {
     let is_certain = |node: &NodeId| overview.report(service, *node).finding.is_none_or(|it| it.confirmed);
     if overview.owners(service).iter().filter(is_certain).count() < 2 {
-        // Rule S2: a finding that is not confirmed yet does not keep the owner from a restart.
-        let owner = overview.owners(service).iter().find(|node| overview.report(service, *node).finding.is_none());
+        // Rule S2: a finding that is not confirmed yet lets the owner restart a daemon, but mount nothing.
+        let last_exclusive = overview.specs[service].those(|resource| resource.exclusive).last();
+        let keeps_its_mounts = |node: &NodeId| {
+            let ServiceReport { state, failure, .. } = overview.report(service, *node);
+            let is_restarting = failure.is_some_and(|failure| Some(failure.resource.into()) > last_exclusive);
+            state == State::Running || (is_restarting && overview.plan.orders[service] == Order::Run(*node))
+        };
+        let started = overview.owners(service).iter().filter(|node| overview.report(service, *node).finding.is_none());
+        let owner = started.filter(keeps_its_mounts).last();
         owner.map_or(Order::Keep, |owner| stay(service, owner, overview)).into()
     } else if overview.directive(service).flags.contains(Flags::CONFLICT) {
         Order::Stop.into()

@@ -409,6 +409,7 @@ macro_rules! each_directed_scenario {
             s6_dead_disk_hides_no_conflict,
             s10_required_mount_is_checked_without_a_disk,
             s2_lone_stray_is_tainted,
+            s2_unconfirmed_finding_bars_a_mount,
             s2_strays_are_stopped_before_a_failover,
             s2_stuck_stray_costs_the_owner_nothing,
             s3_failed_failback_pins_the_service,

@@ -627,3 +627,11 @@ pub(super) fn v5_take_over_does_not_outlast_the_return() {
     reach(&mut world, "the node is back", |world| world.all_in(set(&[1, 2, 3])));
     assert!(world.request_service(node(3), request(Verb::Freeze, 0)), "the request is still pending");
 }
+
+/// V4: the owner's mount fails while another node may have one. It is not mounted again.
+pub(super) fn s2_unconfirmed_finding_bars_a_mount() {
+    let mut world = with_unconfirmed_mount(&[2, 3]);
+    world.end_resource(MOUNT);
+    wait(&mut world, 20 * S);
+    assert_eq!(times(&world, Start, MOUNT).len(), 1);
+}
