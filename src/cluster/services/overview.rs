@@ -11,8 +11,8 @@ use crate::wire::ServicesReport;
 /// The latest report of each member, by node index.
 pub type Reports = [Option<ServicesReport>; NODES_MAX];
 
-/// A service leaves a node on which it fails for one that has failed too only if that one has failed this many times less
-/// often. So a fault that all nodes share moves it more and more rarely.
+/// A failing service moves only to a node with less than a quarter of this node's give-ups. So a fault that all nodes
+/// share moves it rarely.
 const FAILURE_RATIO: u16 = 4;
 
 /// The services of the cluster. Methods name a service by its index in `specs`.
@@ -284,9 +284,11 @@ impl Overview<'_> {
     }
 
     /// Could another node be expected to do better than this one, which has given the service up so often?
-    pub(super) fn has_better_than(&self, service: usize, node: NodeId, give_ups: u8) -> bool {
-        let is_better =
-            |other: &NodeId| FAILURE_RATIO * u16::from(self.report(service, *other).give_ups) < give_ups.into();
+    pub(super) fn has_node_with_fewer_failures(&self, service: usize, node: NodeId, give_ups: u8) -> bool {
+        let is_better = |other: &NodeId| {
+            let report = self.report(service, *other);
+            report.failure.is_none() || FAILURE_RATIO * u16::from(report.give_ups) < give_ups.into()
+        };
         self.best_among(service, self.view.members.without(NodeSet::of(node)).iter().filter(is_better).collect())
             .is_some()
     }

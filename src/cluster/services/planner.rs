@@ -165,7 +165,7 @@ impl Planner {
         let delay_ms = if of_disks { cx.timing.disk_fault_delay_ms() } else { cx.timing.io_timeout_ms.into() };
         let would_gain = |node| {
             let report = overview.report(service, node);
-            !report.is_partly_up() || overview.has_better_than(service, node, report.give_ups)
+            !report.is_partly_up() || overview.has_node_with_fewer_failures(service, node, report.give_ups)
         };
         let could_move = || {
             overview.best(service).is_some()
@@ -218,8 +218,8 @@ fn decide(
     let should_move = unwanted || lasting_trouble || has_better_place || evicting.contains(holder);
     // Rule V7: on a tainted node a stop would gain nothing, since no other node could start the service. One that waits
     // there for a restart which is not allowed is down anyway, and its stop lets the node be evicted.
-    let waits_in_vain = unwanted && state == State::Starting;
-    if flags.contains(Flags::STOPPED) || (should_move && !tainted) || waits_in_vain {
+    let restart_is_barred = unwanted && state == State::Starting;
+    if flags.contains(Flags::STOPPED) || (should_move && !tainted) || restart_is_barred {
         Order::Stop.into()
     } else {
         stay(service, holder, overview).into()

@@ -22,7 +22,7 @@ pub(super) struct Supervisor {
     config_version: u32,
     /// The taint of services that a configuration has changed or removed. New ones may have their disks.
     pub outdated_fault_ms: Option<u64>,
-    /// How long that taint lasts: the longest time of those services.
+    /// How long that taint lasts.
     outdated_taint_ms: u64,
     /// Since when this node has held services without a lease.
     unleased_since_ms: Option<u64>,
@@ -45,7 +45,7 @@ impl Supervisor {
             let service = cx.specs.iter().position(|spec| spec.is_unchanged(&instance.spec));
             let order = service.map(|service| overview.plan.orders[service]);
             // Rule S2: beside a healthy owner a stray gets one attempt. It gets more when it bars a fail-over.
-            let is_in_the_way =
+            let bars_a_failover =
                 |service| overview.stuck_strays(service).contains(cx.me) && overview.needs_a_place(service);
             let duty = match order {
                 _ if system == System::ShuttingDown || instance.stopped_here => Duty::Stop,
@@ -53,7 +53,7 @@ impl Supervisor {
                 _ if abandons => Duty::Stop,
                 None | Some(Order::Stop) => Duty::Stop,
                 Some(Order::Run(owner)) if owner == cx.me && cx.may_start() => Duty::Run,
-                Some(Order::Run(owner)) if owner != cx.me && service.is_some_and(is_in_the_way) => Duty::Stop,
+                Some(Order::Run(owner)) if owner != cx.me && service.is_some_and(bars_a_failover) => Duty::Stop,
                 Some(Order::Run(owner)) if owner != cx.me => Duty::StandBy,
                 Some(Order::Run(_) | Order::Keep) => Duty::Keep,
             };
@@ -62,8 +62,10 @@ impl Supervisor {
                 Some(Order::Run(_)) => instance.was_here = false,
                 Some(Order::Stop | Order::Keep) => {}
             }
-            let has_heir = |give_ups| service.is_some_and(|service| overview.has_better_than(service, cx.me, give_ups));
-            instance.poll(duty, obstacle(instance, system, cx), &has_heir, cx, effects);
+            let has_successor = |give_ups| {
+                service.is_some_and(|service| overview.has_node_with_fewer_failures(service, cx.me, give_ups))
+            };
+            instance.poll(duty, obstacle(instance, system, cx), &has_successor, cx, effects);
         }
         let is_over = |fault_ms: u64| cx.now_ms >= fault_ms + self.outdated_taint_ms;
         let fault_ms =
@@ -96,7 +98,12 @@ impl Supervisor {
         let ended = || self.instances.iter().filter(|instance| has_ended(instance) && instance.is_tainted());
         let fault_ms = ended().map(Instance::fault_ms).fold(self.outdated_fault_ms, Option::max);
         let before_ms = self.outdated_fault_ms.map_or(0, |_| self.outdated_taint_ms);
-        self.outdated_taint_ms = ended().map(|it| it.spec.taint_ms(&cx.timing)).fold(before_ms, u64::max);
+        // A changed service keeps its own taint, so it need not tie later services to this node for its whole window.
+        let length_ms = |it: &Instance| match cx.specs.iter().any(|spec| spec.id == it.spec.id) {
+            true => cx.timing.disk_fault_delay_ms(),
+            false => it.spec.taint_ms(&cx.timing),
+        };
+        self.outdated_taint_ms = ended().map(length_ms).fold(before_ms, u64::max);
         self.outdated_fault_ms = fault_ms;
         self.instances.retain(|it| it.state().holds() || cx.specs.iter().any(|spec| spec.id == it.spec.id));
         for spec in cx.specs {

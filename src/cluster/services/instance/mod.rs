@@ -42,7 +42,7 @@ pub(super) enum Duty {
 }
 
 /// Tells whether another node should get the service once this one has given it up so many times.
-type HasHeir<'a> = &'a dyn Fn(u8) -> bool;
+type HasSuccessor<'a> = &'a dyn Fn(u8) -> bool;
 
 /// An operation whose result has not been evaluated yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -355,7 +355,7 @@ impl Instance {
         &mut self,
         duty: Duty,
         node_obstacle: Option<Obstacle>,
-        has_heir: HasHeir<'_>,
+        has_successor: HasSuccessor<'_>,
         cx: &Context<'_>,
         effects: &mut dyn Effects,
     ) {
@@ -364,10 +364,14 @@ impl Instance {
             self.taint(cx, effects);
         }
         self.fault_ms.take_if(|fault_ms| cx.now_ms >= *fault_ms + self.spec.taint_ms(&cx.timing));
-        self.take_outcome(has_heir, cx, effects);
+        self.take_outcome(has_successor, cx, effects);
         self.complete(cx, effects);
         if matches!(self.state, State::Stopped | State::Found | State::Starting) {
             self.history.pause.take_if(|(_, end_ms)| cx.now_ms >= *end_ms);
+        }
+        if (duty, self.state) == (Duty::StandBy, State::Stopped) && self.has_lasted_a_window(cx) {
+            // An old failure bars no fail-over to this node. One give-up stays, to bar a fail-back.
+            (self.history.last, self.history.give_ups) = (None, self.history.give_ups.min(1));
         }
         let report = self.report(node_obstacle, cx.now_ms);
         let (is_fit, is_certain) = (report.obstacle.is_none(), report.is_certain());
@@ -390,13 +394,17 @@ impl Instance {
                 if cx.view.directives.of(self.spec.id).moved_to.is_none_or(|node| node == cx.me) {
                     self.stopping.on_stuck = OnStuck::ResetOnce;
                 }
-                if cx.now_ms - self.since_ms >= self.spec.restart_window_ms.into() {
+                if self.has_lasted_a_window(cx) {
                     self.history = History::default();
                 }
             }
             _ => {}
         }
         self.complete(cx, effects);
+    }
+
+    fn has_lasted_a_window(&self, cx: &Context<'_>) -> bool {
+        cx.now_ms - self.since_ms >= self.spec.restart_window_ms.into()
     }
 
     /// Ends a start or a stop that has no resource left.

@@ -1,6 +1,6 @@
 //! The operations on the resources of one service: which one is due, and what follows from its result.
 
-use super::{Duty, HasHeir, InFlight, Instance};
+use super::{Duty, HasSuccessor, InFlight, Instance};
 use crate::base::service::{Failure, Fault, Obstacle, OnStuck, Operation, Outcome, State};
 use crate::cluster::event::Op;
 use crate::cluster::services::context::{Context, Effects};
@@ -79,7 +79,12 @@ impl Instance {
         }
     }
 
-    pub(super) fn take_outcome(&mut self, has_heir: HasHeir<'_>, cx: &Context<'_>, effects: &mut dyn Effects) {
+    pub(super) fn take_outcome(
+        &mut self,
+        has_successor: HasSuccessor<'_>,
+        cx: &Context<'_>,
+        effects: &mut dyn Effects,
+    ) {
         let Some(in_flight) = &mut self.in_flight else { return };
         in_flight.excused |= is_excused(in_flight.operation, in_flight.resource.into(), &self.spec, cx);
         // A cluster file system blocks its users until the view is active.
@@ -132,7 +137,7 @@ impl Instance {
             // With several addresses, the first one without a link stands for all.
             (Operation::Check, Some(Failure { fault: Fault::NoLink | Fault::Inactive, .. }))
                 if self.unfit.is_some() => {}
-            (_, Some(failure)) => self.failed(failure, excused, has_heir, cx, effects),
+            (_, Some(failure)) => self.failed(failure, excused, has_successor, cx, effects),
         }
     }
 
@@ -156,7 +161,7 @@ impl Instance {
         &mut self,
         failure: Failure,
         excused: bool,
-        has_heir: HasHeir<'_>,
+        has_successor: HasSuccessor<'_>,
         cx: &Context<'_>,
         effects: &mut dyn Effects,
     ) {
@@ -199,16 +204,22 @@ impl Instance {
                 history.restarts += 1;
                 self.stop(Some(failure.resource), cx, effects);
             }
-            _ => self.give_up(failure, has_heir, cx, effects),
+            _ => self.give_up(failure, has_successor, cx, effects),
         }
     }
 
     /// Leaves the service to a node that may do better. Without one, this node does what a single machine would: it
     /// keeps what works, restarts what has crashed, and pauses only before it repeats a start that has failed.
-    fn give_up(&mut self, failure: Failure, has_heir: HasHeir<'_>, cx: &Context<'_>, effects: &mut dyn Effects) {
+    fn give_up(
+        &mut self,
+        failure: Failure,
+        has_successor: HasSuccessor<'_>,
+        cx: &Context<'_>,
+        effects: &mut dyn Effects,
+    ) {
         self.history.give_ups = self.history.give_ups.saturating_add(1);
         let is_leaving = self.state == State::Stopping && self.stopping.restart_from.is_none();
-        let stays = !is_leaving && !has_heir(self.history.give_ups);
+        let stays = !is_leaving && !has_successor(self.history.give_ups);
         if stays && failure.operation == Operation::Check {
             return self.stop(Some(failure.resource), cx, effects);
         }

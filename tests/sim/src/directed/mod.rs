@@ -395,6 +395,7 @@ macro_rules! each_directed_scenario {
             place_drain_outlasts_a_reboot,
             place_restarts_come_before_a_move,
             place_pauses_grow,
+            place_old_failures_delay_no_failover,
             place_last_node_does_not_pause_after_a_crash,
             place_partly_started_service_moves_to_a_node_that_returns,
             place_failed_start_keeps_the_earlier_resources,

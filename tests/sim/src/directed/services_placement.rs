@@ -199,3 +199,14 @@ pub(super) fn place_last_node_does_not_pause_after_a_crash() {
     }
     assert_eq!((times(&world, Start, DAEMON).len(), times(&world, Start, MOUNT).len()), (7, 1));
 }
+
+/// A node on which the service has failed long ago takes it at once.
+pub(super) fn place_old_failures_delay_no_failover() {
+    let mut world = booting(Options::calm(3, true), &[web(&[3, 2])]);
+    world.add_defect(Defect::Fails(Start), set(&[3]), DAEMON, 20 * S);
+    arrives(&mut world, 2);
+    wait(&mut world, 70 * S);
+    world.add_defect(Defect::Fails(Start), set(&[2]), DAEMON, FOREVER);
+    world.end_resource(DAEMON);
+    arrives(&mut world, 3);
+}
