@@ -68,7 +68,7 @@ pub fn serve() -> bool {
 fn operate(resource: &dyn Resource, cx: &Context<'_>) {
     let result = match cx.task.operation {
         Operation::Probe => match resource.probe(cx) {
-            Ok(Outcome::Found) if cx.task.exclusive && !mount::is_mistaken(&cx.task.kind) => {
+            Ok(Outcome::Found) if cx.task.exclusive && !mount::is_other_mount(&cx.task.kind) => {
                 Ok(Outcome::FoundExclusive)
             }
             result => result,

@@ -285,10 +285,11 @@ impl Resource for Mount<'_> {
             // Nothing is removed, because a daemon may be using it.
             device::require_fenced(&mounted.source, cx)?;
             device::hold(&mounted.source, cx);
+            cx.remember(|memory| memory.started = true);
             self.errors(&mounted, &root, cx).inspect(cx);
             return Ok(());
         }
-        if let Some(path) = device::held(cx).filter(|path| is_mounted_out_of_sight(path)) {
+        if let Some(path) = device::held(cx).filter(|path| cx.memory().started && is_mounted_out_of_sight(path)) {
             return self.mount_again(&path, cx);
         }
         let is_ready = || device::find(self.device).is_some_and(|path| is_free(&path));
@@ -304,7 +305,7 @@ impl Resource for Mount<'_> {
             witness.confirm(self.device, cx);
             return Err(if cx.memory().io_error { Fault::Io } else { fault });
         }
-        cx.remember(|memory| (memory.unconfirmed_writes, memory.error_count) = (false, None));
+        cx.remember(|memory| (memory.started, memory.unconfirmed_writes, memory.error_count) = (true, false, None));
         let (mounted, root) = self.in_place(cx)?.ok_or(Fault::NotRunning)?;
         self.errors(&mounted, &root, cx).inspect(cx);
         let mut paths = self.remove.split('\0').filter(|path| !path.is_empty());
@@ -362,7 +363,7 @@ pub fn thaw_earlier(cx: &Context<'_>) {
 
 /// True for the agent Filesystem if its device is known to be unused. Its `monitor` says "running" for any mount on its
 /// directory, which is no conflict.
-pub fn is_mistaken(kind: &Kind) -> bool {
+pub fn is_other_mount(kind: &Kind) -> bool {
     kind.file_system_parameter("device").is_some_and(|device| device.starts_with("/dev/") && is_free(Path::new(device)))
 }
 

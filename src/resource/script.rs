@@ -94,8 +94,9 @@ impl Scripted<'_> {
         Ok((stopped, signalled))
     }
 
-    /// Stops a daemon that `start` would leave as it is: one that has crashed, or one that uses the root disk.
-    fn clear_the_way(&self, cx: &Context<'_>) -> Result<(), Fault> {
+    /// Stops a daemon that `start` would leave as it is: one that has crashed, or one that uses the root disk. True if
+    /// `status` still says "running".
+    fn stop_leftover(&self, cx: &Context<'_>) -> Result<bool, Fault> {
         let (Memory { active, started, .. }, task) = (cx.memory(), cx.task);
         // Rule S2: the core keeps a daemon that a probe has found only behind all mounts of the service. It cannot know
         // of one that has begun since the last probe, nor when a required mount came.
@@ -109,12 +110,12 @@ impl Scripted<'_> {
                 cx.forget();
                 cx.note(format_args!("stopping a daemon that may have begun before its file system was mounted"));
                 cx.remember(|memory| memory.active = true);
-                return self.stop(cx);
+                return self.stop(cx).map(|()| self.0.status(cx) == Status::Running);
             }
             _ => {}
         }
         cx.forget();
-        Ok(())
+        Ok(false)
     }
 
     /// True if `Status::Dead` can be believed after a `stop` with this result. The cgroup is empty.
@@ -150,7 +151,7 @@ impl Resource for Scripted<'_> {
     }
 
     fn start(&self, cx: &Context<'_>) -> Result<(), Fault> {
-        self.clear_the_way(cx)?;
+        let has_leftover = self.stop_leftover(cx)?;
         let was_active = cx.memory().active;
         // A start that is killed may have started anything.
         cx.remember(|memory| {
@@ -164,6 +165,12 @@ impl Resource for Scripted<'_> {
         let started = self.0.act("start", cx);
         drop(visit);
         match started {
+            // Only a daemon in the cgroup shows that the script has not taken the leftover for its own.
+            Ok(()) if has_leftover && !has_processes(cx)? => {
+                cx.remember(|memory| memory.started = false);
+                let why = format_args!("that daemon has outlived `stop`; end it, or set trust_stop if there is none");
+                return Err(cx.fault(Fault::Busy, why));
+            }
             Ok(()) => cx.remember_contained(has_processes(cx)?),
             // From 128 on, it was killed by a signal.
             Err(Fault::Exit(code)) if code >= 128 || cx.task.outside => {}

@@ -81,7 +81,7 @@ impl Task {
 pub struct Memory {
     /// It was started or found on this node, and has not been shown to be stopped since.
     pub active: bool,
-    /// A script's `start` has run since its last stop, so its daemon began after the service's mounts.
+    /// This node has started it since its last stop, and not only found it.
     pub started: bool,
     /// When a script's daemon was last seen running, by CLOCK_BOOTTIME. `None` if it had no process in its cgroup then,
     /// or was never seen. Unlike the other fields, this one outlasts a stop.

@@ -416,6 +416,11 @@ fn a_mount_that_another_namespace_has_kept_from_its_stop_is_started_again() {
         rig.limit_ms = 300;
         rig.expect(Stop, Failed(Busy));
         assert_eq!(read("/run/www/file"), "");
+        // A file system that was only found out of sight may have a daemon of its own there.
+        let own = rig.memory.take();
+        rig.expect(Probe, Found);
+        rig.expect(Start, Failed(Busy));
+        rig.memory.set(own);
         rig.expect(Start, Done);
         rig.expect(Check, Done);
         assert_eq!(read("/run/www/file"), "kept");

@@ -89,6 +89,7 @@ fn a_daemon_that_may_have_begun_before_its_mount_is_stopped_by_the_start() {
             ("own", false, "rm /run/daemon", Done, "stop\nstart"),
             ("required", true, "rm /run/daemon", Done, "stop\nstart"),
             ("own", false, "exit 1", Failed(Exit(1)), "stop"),
+            ("own", false, "exit 0", Failed(Busy), "stop\nstart"),
         ] {
             sh(&format!("touch /run/daemon; echo '{stop}' >/run/stop; : >/run/calls"));
             let mut rig = Rig::new(Kind::Program(text("/run/init")));
