@@ -260,7 +260,10 @@ impl Mount<'_> {
 impl Resource for Mount<'_> {
     fn probe(&self, cx: &Context<'_>) -> Result<Outcome, Fault> {
         if mounts_at_boot(&fs::read_to_string("/etc/fstab").unwrap_or_default(), self.device, self.directory) {
-            cx.note(format_args!("/etc/fstab mounts {} at boot, which can destroy it; add noauto", self.directory));
+            cx.note(format_args!(
+                "/etc/fstab has a line for {}, and `mount -a` would destroy it; add noauto",
+                self.directory
+            ));
         }
         let found = |path: &Path| {
             device::hold(path, cx);

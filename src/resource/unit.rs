@@ -104,7 +104,9 @@ impl Unit<'_> {
 
     /// Writes the drop-in below this directory of systemd's search path.
     pub fn guard_in(&self, units: &str) -> io::Result<()> {
-        self.write_drop_in(units, "part of", &format!("AssertPathExists={}\n", self.own_file()))
+        // local-fs.target may require a mount, and a failed assertion would end the boot in emergency mode.
+        let test = if self.0.ends_with("mount") { "Condition" } else { "Assert" };
+        self.write_drop_in(units, "part of", &format!("{test}PathExists={}\n", self.own_file()))
     }
 
     /// Writes the drop-in of a unit that a service requires, so that it outlasts the service at shutdown.
@@ -275,12 +277,13 @@ impl Resource for Unit<'_> {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(cx.cannot("write in", OWNED, error)),
             _ => {}
         }
-        if cx.memory().stop_interrupted
-            && let unit = self.show(cx)?
-            && unit.get("ActiveState") == "deactivating"
-        {
+        if cx.memory().stop_interrupted {
             // The daemon has had its time, and systemd may be willing to wait much longer.
-            unit.cgroup(cx)?.map_or(Ok(()), |cgroup| cgroup.kill(cx))?;
+            self.with_parts(|part| {
+                let shown = part.show(cx)?;
+                let cgroup = shown.cgroup(cx)?.filter(|_| shown.get("ActiveState") == "deactivating");
+                cgroup.map_or(Ok(()), |cgroup| cgroup.kill(cx)).map(|()| shown)
+            })?;
         }
         cx.remember(|memory| memory.stop_interrupted = true);
         // systemctl does not wait for the parts. One that has failed does not keep the others from being stopped.

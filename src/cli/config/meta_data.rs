@@ -11,8 +11,8 @@ use crate::resource::{ocf, unit};
 /// An agent only has to print a text.
 const TIMEOUT_S: &str = "20";
 
-/// A unit may wait for its daemon for ever. A fail-over waits for a stop, so that gets no more than this by default.
-const UNIT_STOP_MS_MAX: u32 = 900_000;
+/// Many units would wait for ever, and a fail-over would wait with them.
+const UNIT_MS_MAX: u32 = 1_200_000;
 
 /// The advice for an agent or a unit. `None` if it is not installed here, or gives none.
 pub fn advice(kind: &Kind) -> Option<Advice> {
@@ -39,9 +39,9 @@ fn of_unit(properties: &str) -> Option<Advice> {
     let limit_ms = |name| {
         // systemd writes "1min 30s" or "infinity".
         let ms = get(name)?.split(' ').map(|part| xml::time_ms(part).unwrap_or(u32::MAX)).fold(0, u32::saturating_add);
-        Some(ms.saturating_add(ms / 10))
+        Some(ms.saturating_add(ms / 10).min(UNIT_MS_MAX))
     };
-    let timeouts_ms = [limit_ms("TimeoutStartUSec")?, limit_ms("TimeoutStopUSec")?.min(UNIT_STOP_MS_MAX), 0];
+    let timeouts_ms = [limit_ms("TimeoutStartUSec")?, limit_ms("TimeoutStopUSec")?, 0];
     (get("LoadState") == Some("loaded")).then(|| Advice { timeouts_ms, ..Advice::default() })
 }
 
@@ -108,7 +108,7 @@ mod tests {
             of_unit(&shown).map(|advice| advice.timeouts_ms)
         };
         assert_eq!(of("loaded", "15min", "1min 30s"), Some([990_000, 99_000, 0]));
-        assert_eq!(of("loaded", "infinity", "1h"), Some([u32::MAX, UNIT_STOP_MS_MAX, 0]));
+        assert_eq!(of("loaded", "infinity", "1h"), Some([UNIT_MS_MAX, UNIT_MS_MAX, 0]));
         assert_eq!(of("not-found", "1min 30s", "1min 30s"), None);
     }
 

@@ -269,7 +269,7 @@ fn systemd_cannot_mount_the_file_system_of_a_service() {
         Resources::new(&cluster, cluster.nodes[0].id, false);
         for unit in ["srv-db.mount", "srv-db.automount", "w.mount"] {
             assert!(
-                read(&format!("/run/systemd/system.control/{unit}.d/50-quorate.conf")).contains("AssertPathExists")
+                read(&format!("/run/systemd/system.control/{unit}.d/50-quorate.conf")).contains("ConditionPathExists")
             );
         }
     });
