@@ -306,8 +306,8 @@ pub struct ServiceReport {
     pub busy: bool,
     /// Why the node could not start it now. The owner reports this too, and keeps the service until it is moved.
     pub obstacle: Option<Obstacle>,
-    /// The last failed start, check or stop, until the service has run for `restart_window_ms`, here or elsewhere, or an
-    /// operator starts it.
+    /// The last failed start, check or stop, until the service has run for `restart_window_ms`, here or elsewhere, or
+    /// an operator starts it.
     pub failure: Option<Failure>,
     /// How often the node has given the service up since then. A standby that has done so keeps a count of one.
     pub give_ups: u8,

@@ -460,7 +460,8 @@ impl<'a> Import<'a> {
         }
     }
 
-    /// The disks that were fenced by reservations, listed either once for all nodes or per node (as `ccs --addfenceinst` does).
+    /// The disks that were fenced by reservations, listed either once for all nodes or per node
+    /// (as `ccs --addfenceinst` does).
     fn fenced_disks(&mut self) -> Vec<&'a str> {
         let disks = |element: &'a Element| {
             let devices = element.get("devices").unwrap_or_default();

@@ -300,7 +300,8 @@ fn an_import_loses_nothing_in_silence() {
             &["another file system on that directory", "1 of 2 services"],
         ),
         (
-            "<resources><ip address='10.0.0.8'/><script name='s' file='/bin/s'><ip address='10.0.0.9'/></script></resources>"
+            "<resources><ip address='10.0.0.8'/>\
+             <script name='s' file='/bin/s'><ip address='10.0.0.9'/></script></resources>"
                 .to_owned()
                 + &service("a", "<script ref='s' file='/bin/t'/>"),
             &["and 1 more, because no service uses it", "not the attribute file here"],

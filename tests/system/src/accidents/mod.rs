@@ -1,12 +1,13 @@
 //! Everyday accidents of two containers with real daemons, under quorate and under Pacemaker. Each case has a cluster
 //! of its own, and several run at a time.
 //!
-//! A case begins with `== TITLE | MANAGERS | N resets`, and may go on with `| two disks`, or with `| ping` if the router
-//! answers the ping of `quorate setup`. It passes if quorate resets no more nodes than that or than
+//! A case begins with `== TITLE | MANAGERS | N resets`, and may go on with `| two disks`, or with `| ping` if the
+//! router answers the ping of `quorate setup`. It passes if quorate resets no more nodes than that or than
 //! Pacemaker, and serves the client at its end. Its lines are:
 //!
 //! - the ids of nodes, then `#` and a shell command that must succeed, `?` and one that is repeated until it does, or
-//!   `:` and `kill`, `boot`, `pause`, `resume`, `cut`, `mute` or `unmute`. A `q` before the ids leaves the line out under Pacemaker;
+//!   `:` and `kill`, `boot`, `pause`, `resume`, `cut`, `mute` or `unmute`. A `q` before the ids leaves the line out
+//!   under Pacemaker;
 //! - `router`: it answers from now on;
 //! - `client PORT`: waits for the service, and measures from then on;
 //! - `watch SECONDS`, and `storage SECONDS` for which the disks are silent.
