@@ -13,6 +13,7 @@ pub mod nodeset;
 pub mod plock;
 pub mod serde_array;
 pub mod service;
+pub mod text;
 pub mod trace;
 pub mod view;
 
@@ -25,4 +26,5 @@ pub use lockspace::{Change, JoinGeneration, JoinGenerations, LockspaceCommand, L
 pub use nodeset::NodeSet;
 pub use plock::{PLOCK_ITEMS, Plock, PlockAnswer, PlockItem, PlockRequest, PlockResult};
 pub use service::{DiskSet, ResourceSet, ServiceId, ServiceSet};
+pub use text::{Text, Version};
 pub use view::{Incarnations, Phase, Proposal, Term, View, ViewId};

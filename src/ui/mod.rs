@@ -10,7 +10,6 @@ pub(crate) mod json;
 pub mod level;
 pub mod messages;
 pub(crate) mod options;
-pub(crate) mod output_line;
 pub mod password;
 pub(crate) mod printable;
 pub mod query;

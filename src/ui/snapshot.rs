@@ -3,12 +3,12 @@
 use core::fmt::{self, Display, Formatter};
 
 use super::date::WallClock;
-use super::output_line::OutputLine;
 use super::request::{NodeName, Request, ServiceName, Word};
 use crate::base::directives::ServiceRequest;
+use crate::base::limits::RESOURCE_LINE_BYTES_MAX;
 use crate::base::lockspace::{LockspaceError, LockspaceName};
 use crate::base::trace::Ring;
-use crate::base::{ConfigStamp, Durations, NodeId, NodeSet, ServiceId};
+use crate::base::{ConfigStamp, Durations, NodeId, NodeSet, ServiceId, Text};
 use crate::cluster::plocks::Plocks;
 use crate::cluster::requests::{Departure, DepartureReason};
 use crate::cluster::services::{Overview, ServiceRefused};
@@ -312,7 +312,7 @@ pub enum AgentEvent {
     /// This cluster uses the key of the example files, which is public.
     ExampleKey,
     /// A line from an operation on a resource of this service.
-    OutputLine(ServiceId, OutputLine),
+    OutputLine(ServiceId, Text<RESOURCE_LINE_BYTES_MAX>),
     /// fcntl failed with ENOLCK: the POSIX lock table is full.
     PlockRefused {
         /// The refused call was an unlock that would have split a lock.

@@ -2,13 +2,12 @@
 
 use crate::base::limits::SERVICES_MAX;
 use crate::base::trace::Ring;
-use crate::base::{ConfigStamp, NodeId, ServiceId};
+use crate::base::{ConfigStamp, NodeId, ServiceId, Text};
 use crate::cluster::requests::Departure;
 use crate::cluster::trace::Trace;
 use crate::config::Cluster;
 use crate::heuristics::Note;
 use crate::ui::level::Level;
-use crate::ui::output_line::OutputLine;
 use crate::ui::request::{Request, ServiceName};
 use crate::ui::{AgentEvent, Mismatch};
 
@@ -99,7 +98,7 @@ impl EventLog {
 
     /// Logs a line from an operation on a resource.
     pub fn note_output(&mut self, now_ms: u64, service: ServiceId, line: &[u8]) {
-        self.ring.record(now_ms, AgentEvent::OutputLine(service, OutputLine::of(line)));
+        self.ring.record(now_ms, AgentEvent::OutputLine(service, Text::of(line)));
     }
 
     /// Logs that fcntl failed with ENOLCK.
