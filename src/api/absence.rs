@@ -1,11 +1,23 @@
 //! Why no agent answers. An agent that waits for its machine, or that could not start, leaves a note beside its socket.
+//! One that has left the cluster leaves an empty file there.
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// The note of the agent with this socket. It has one sentence for people.
 pub fn note(socket: &Path) -> PathBuf {
     socket.with_added_extension("note")
+}
+
+/// The file of an agent that has left the cluster. The next agent removes it.
+pub fn left(socket: &Path) -> PathBuf {
+    socket.with_added_extension("left")
+}
+
+/// How long ago the agent with this socket left the cluster; `None` if it has not.
+pub fn left_ago(socket: &Path) -> Option<Duration> {
+    Some(fs::metadata(left(socket)).ok()?.modified().ok()?.elapsed().unwrap_or_default())
 }
 
 /// The reason and the way out.

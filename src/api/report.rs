@@ -11,8 +11,50 @@ pub trait Report: DeserializeOwned {
     const COMMAND: &'static str;
 }
 
+/// What an operator has asked for is no reason for bad health until it has lasted this long: the time of a reboot.
+pub const PLANNED_MS: u64 = 600_000;
+
+/// The verdict on a cluster. Its number is the value of the gauge, and the exit code of `quorate check`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Health {
+    Ok = 0,
+    /// Everything runs, but something has failed, or the next fault could not be survived.
+    Degraded = 1,
+    /// A service or the storage is not available, or data is at risk.
+    Critical = 2,
+}
+
+impl Health {
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Health::Ok => "ok",
+            Health::Degraded => "degraded",
+            Health::Critical => "critical",
+        }
+    }
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub struct HealthReport {
+    pub state: Health,
+    pub reasons: Vec<Reason>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub struct Reason {
+    pub kind: String,
+    pub health: Health,
+    pub pending: bool,
+    pub text: String,
+}
+
 #[derive(Debug, Clone, Deserialize)]
 pub struct Status {
+    #[serde(default)]
+    pub health: Option<HealthReport>,
+    #[serde(default)]
+    pub may_fail: u32,
     pub config_version: u32,
     pub incarnation: u32,
     pub stage: String,

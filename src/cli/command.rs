@@ -4,6 +4,7 @@ use argh::{ArgsInfo, FromArgs};
 
 use super::child::ChildCommand;
 use super::config::ConfigCommand;
+use super::control::check::CheckCommand;
 use super::control::follow::{EventsCommand, WatchCommand};
 use super::control::membership::{
     AdmitCommand, ConfirmOffCommand, DismissCommand, ExpectPauseCommand, FenceCommand, LeaveCommand,
@@ -45,6 +46,7 @@ pub enum Command {
     Umount(UmountCommand),
     Console(ConsoleCommand),
     Status(StatusCommand),
+    Check(CheckCommand),
     Nodes(NodesCommand),
     Services(ServicesCommand),
     View(ViewCommand),

@@ -24,6 +24,7 @@ pub const CHAPTERS: [Chapter; 7] = [
                        docs/reference/status-json.md.",
         commands: &[
             "status",
+            "check",
             "nodes",
             "services",
             "view",

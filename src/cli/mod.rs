@@ -49,7 +49,7 @@ const OVERVIEW: &str = "\
 Usage: quorate COMMAND
 
   setup      create a cluster, or add a machine to it
-  status     quorum, nodes, and whether shared storage may be used
+  status     health, quorum, nodes, and whether shared storage may be used
   services   where each service runs
   events     what happened, and when
   console    a prompt with completion and history
@@ -124,7 +124,8 @@ fn run(agent: impl FnOnce(AgentCommand) -> ExitCode) -> ExitCode {
                 Some(command) => eprintln!("`quorate {command} --help` shows the usage."),
                 None => eprintln!("`quorate --help` lists all commands."),
             }
-            return Exit::Usage.into();
+            // To a monitoring system, the usual code would say that the cluster is critical.
+            return if args[0] == "check" { control::check::UNKNOWN.into() } else { Exit::Usage.into() };
         }
     };
     match command {
@@ -136,6 +137,7 @@ fn run(agent: impl FnOnce(AgentCommand) -> ExitCode) -> ExitCode {
         Command::Umount(command) => command.run().into(),
         Command::Console(command) => command.run().into(),
         Command::Status(command) => command.run().into(),
+        Command::Check(command) => command.run(),
         Command::Nodes(command) => command.run().into(),
         Command::View(command) => command.run().into(),
         Command::Votes(command) => command.run().into(),

@@ -1,4 +1,4 @@
-//! `quorate system up` and `quorate system down`, which quorate-services.service runs.
+//! `quorate system`, which quorate-services.service and the package's scripts run.
 
 use std::time::Duration;
 
@@ -26,6 +26,7 @@ pub struct SystemCommand {
 enum Subcommand {
     Up(Up),
     Down(Down),
+    Upgraded(Upgraded),
 }
 
 /// This machine can run services now.
@@ -46,15 +47,34 @@ struct Down {
     socket: Option<String>,
 }
 
+/// This version of quorate is installed now. Exit code 1: the agent is of another one, until the next boot.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(subcommand, name = "upgraded")]
+struct Upgraded {
+    /// the agent's socket, if several run (default: the only one)
+    #[argh(option)]
+    socket: Option<String>,
+}
+
 impl SystemCommand {
     /// Tells the agent, and waits until that has taken effect.
     pub fn run(&self) -> Exit {
         let result = match &self.state {
-            Subcommand::Up(Up { socket }) => announce(Client::new(socket.as_deref()), &SocketQuery::SystemUp),
+            Subcommand::Up(Up { socket }) => {
+                let agent = Client::new(socket.as_deref());
+                // The initramfs may have an older agent. That is no reason to run no services.
+                announce(agent, &SocketQuery::SystemUp).inspect(|_| _ = tell_version(agent))
+            }
+            Subcommand::Upgraded(Upgraded { socket }) => tell_version(Client::new(socket.as_deref())),
             Subcommand::Down(Down { socket }) => announce(Client::new(socket.as_deref()), &SocketQuery::SystemDown),
         };
         finish("quorate system", result)
     }
+}
+
+fn tell_version(agent: Client<'_>) -> Result<Exit, Failure> {
+    let reply: Reply = agent.query(SocketQuery::Installed(env!("CARGO_PKG_VERSION")))?;
+    if reply.state == State::Done { Ok(Exit::Ok) } else { Err((Exit::No, reply.text)) }
 }
 
 fn announce(agent: Client<'_>, query: &SocketQuery<'_>) -> Result<Exit, Failure> {

@@ -44,11 +44,13 @@ pub enum Kind {
     ServiceStopped,
     /// A start, a check or a stop of a resource has failed on some member.
     ServiceFailed,
+    /// The health has changed, or the kinds of its reasons.
+    Health,
 }
 
 impl Kind {
     /// Every event.
-    pub const ALL: [Kind; 17] = [
+    pub const ALL: [Kind; 18] = [
         Kind::Quorate,
         Kind::Inquorate,
         Kind::Active,
@@ -66,6 +68,7 @@ impl Kind {
         Kind::ServiceStarted,
         Kind::ServiceStopped,
         Kind::ServiceFailed,
+        Kind::Health,
     ];
 
     /// The name in the configuration and in `QUORATE_EVENT`.
@@ -88,6 +91,7 @@ impl Kind {
             Kind::ServiceStarted => "service-started",
             Kind::ServiceStopped => "service-stopped",
             Kind::ServiceFailed => "service-failed",
+            Kind::Health => "health",
         }
     }
 

@@ -2,6 +2,7 @@
 
 use super::messages::services::needs_repair;
 use super::snapshot::AgentEvent;
+use crate::api::report::Health;
 use crate::base::NodeId;
 use crate::base::directives::{Amendment, Verb};
 use crate::base::service::State;
@@ -27,6 +28,7 @@ impl Level {
         match (kind_of(what), what) {
             (Some((Kind::Alarm, _)), _) => Level::Alarm,
             (Some((Kind::Inquorate | Kind::CannotFence | Kind::QdiskDown | Kind::ScoreLow, _)), _) => Level::Warning,
+            (_, AgentEvent::Health(troubles)) if troubles.health() != Health::Ok => Level::Warning,
             (_, AgentEvent::Fenced(gone)) if gone.reason != DepartureReason::Left => Level::Warning,
             (_, AgentEvent::Heuristics(Note::Down { .. } | Note::Hung { .. })) => Level::Warning,
             (_, AgentEvent::MountRefused(..) | AgentEvent::PlockRefused { .. }) => Level::Warning,
@@ -67,6 +69,7 @@ pub fn kind_of(what: &AgentEvent) -> Option<(Kind, Option<NodeId>)> {
         AgentEvent::Core(trace) => trace,
         AgentEvent::Heuristics(Note::Sufficient { .. }) => return Some((Kind::ScoreOk, None)),
         AgentEvent::Heuristics(Note::Insufficient { .. }) => return Some((Kind::ScoreLow, None)),
+        AgentEvent::Health(_) => return Some((Kind::Health, None)),
         AgentEvent::ExampleKey | AgentEvent::Unfenced(..) => return Some((Kind::Alarm, None)),
         AgentEvent::Mismatch(node, _) => return Some((Kind::Alarm, Some(*node))),
         AgentEvent::Heuristics(_)

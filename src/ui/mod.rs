@@ -1,11 +1,13 @@
 //! L4: the user interface: what an agent shows, and what it can be asked. A console and the socket ask for the same
 //! topics and get the same text.
 
+mod alarms;
 pub mod answer;
 pub mod console;
 pub mod date;
 mod declined;
 pub(crate) mod getopt;
+pub mod health;
 pub(crate) mod json;
 pub mod level;
 pub mod messages;
@@ -20,6 +22,7 @@ pub mod request;
 pub(crate) mod services;
 pub mod snapshot;
 pub(crate) mod topic;
+pub mod trouble;
 pub mod usage;
 pub mod wrap;
 

@@ -4,11 +4,12 @@ use core::fmt::{self, Display, Formatter};
 
 use super::date::WallClock;
 use super::request::{NodeName, Request, ServiceName, Word};
+use super::trouble::Troubles;
 use crate::base::directives::ServiceRequest;
 use crate::base::limits::RESOURCE_LINE_BYTES_MAX;
 use crate::base::lockspace::{LockspaceError, LockspaceName};
 use crate::base::trace::Ring;
-use crate::base::{ConfigStamp, Durations, NodeId, NodeSet, ServiceId, Text};
+use crate::base::{ConfigStamp, Durations, NodeId, NodeSet, ServiceId, Text, Version};
 use crate::cluster::plocks::Plocks;
 use crate::cluster::requests::{Departure, DepartureReason};
 use crate::cluster::services::{Overview, ServiceRefused};
@@ -27,6 +28,10 @@ pub struct AgentInfo<'a> {
     pub cluster: &'a Cluster,
     /// Version of the binary.
     pub version: &'a str,
+    /// Version of the binary that the next boot will run, if a command has told.
+    pub installed: Option<Version>,
+    /// The kinds of reasons for bad health that have outlasted their grace time.
+    pub lasting: Troubles,
     /// The time, on the event log's clock.
     pub now_ms: u64,
     /// The time of day.
@@ -295,6 +300,8 @@ pub enum AgentEvent {
     Core(Trace),
     /// An event of the heuristics.
     Heuristics(Note),
+    /// The kinds of reasons that count for the health have changed to these.
+    Health(Troubles),
     /// A former member is proven fenced. Every member logs this, whereas only the coordinator logs the steps.
     Fenced(Departure),
     /// GFS2 on this node has recovered the journal with this number.

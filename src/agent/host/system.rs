@@ -52,6 +52,11 @@ impl Host {
         }
     }
 
+    /// Is the real root still to come? An initramfs can have a systemd of its own, and a real root can be a tmpfs.
+    pub fn is_in_initramfs(self) -> bool {
+        matches!(self, Host::Initramfs | Host::Booting) && root::is_initramfs().unwrap_or(false)
+    }
+
     /// Carries out `system down`, which the client repeats while it is `Waiting`.
     pub fn down(&mut self, now_ms: u64, stopped: bool, stop_ms: u64, out: &mut dyn Write) -> Outcome {
         let since_ms = if let Host::Down(since_ms) = *self { since_ms } else { now_ms };

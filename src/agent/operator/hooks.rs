@@ -13,6 +13,7 @@ use heapless::{Deque, String};
 
 use super::logger::Truncated;
 use crate::agent::worker::Worker;
+use crate::api::report::Health;
 use crate::base::directives::Amendment;
 use crate::base::limits::{COMMAND_BYTES_MAX, HOOK_QUEUE_MAX, HOOK_TEXT_BYTES_MAX, NAME_BYTES_MAX, NODES_MAX};
 use crate::base::service::{Operation, State};
@@ -24,6 +25,7 @@ use crate::config::hook::{Kind, Kinds};
 use crate::config::{Cluster, Hook};
 use crate::drv::os::{clock, program};
 use crate::heuristics::{Outcome, Output};
+use crate::ui::health::{self, Verdict};
 use crate::ui::level::kind_of;
 use crate::ui::messages::WithNames;
 use crate::ui::render::sentence;
@@ -46,6 +48,8 @@ struct Notification {
     members: NodeSet,
     /// Time of the event, seconds since 1970.
     clock_s: u64,
+    /// The health at that time.
+    health: Health,
     /// Description of the event.
     text: Text,
 }
@@ -129,6 +133,10 @@ impl Hooks {
     pub fn on_event(&mut self, snapshot: &Snapshot<'_>, entry: &Entry<AgentEvent>) {
         if self.hooks.is_empty() {
             return;
+        }
+        if let AgentEvent::Health(_) = entry.what {
+            // Unlike the entry, this names the nodes, disks and services.
+            return self.notify(snapshot, Kind::Health, self.me, None, format_args!("{}", Verdict(snapshot)));
         }
         let (service, of_service) = match entry.what {
             AgentEvent::Core(Trace::Service(event)) => (service_of(event), service_kind(event)),
@@ -233,6 +241,7 @@ impl Hooks {
                 view,
                 members,
                 clock_s: snapshot.agent.clock.unix_ms(snapshot.agent.now_ms).unwrap_or(0) / 1000,
+                health: health::counted(snapshot).health(),
                 text: Text::new(),
             };
             if let Some(service) = service {
@@ -367,6 +376,7 @@ fn start(index: usize, hook: &Hook, cluster: &Cluster, me: NodeId) -> io::Result
         let environment = [
             ("QUORATE_EVENT", notification.kind.as_str()),
             ("QUORATE_TEXT", &notification.text),
+            ("QUORATE_HEALTH", notification.health.as_str()),
             ("QUORATE_NODE", &notification.name),
             ("QUORATE_NODE_ID", &id),
             ("QUORATE_SERVICE", &notification.service),

@@ -38,9 +38,10 @@ use super::storage::disks::{start_qdisk, start_target};
 use super::storage::multipath::Multipath;
 use super::workload::Workload;
 use super::workload::leaving::Leaving;
+use crate::api::absence;
 use crate::base::limits::DATA_DISKS_MAX;
 use crate::base::trace::Ring;
-use crate::base::{Incarnation, LockspaceError, NodeId, Nonce};
+use crate::base::{Incarnation, LockspaceError, NodeId, Nonce, Version};
 use crate::cluster::event::{Action, Actions, Boot, Event, Score, System};
 use crate::cluster::plocks::Plocks;
 use crate::cluster::trace::Trace;
@@ -54,6 +55,7 @@ use crate::drv::os::{clock, process, program, reset, zone};
 use crate::heuristics::Note;
 use crate::scsi::PrError;
 use crate::scsi::paths::PathCount;
+use crate::ui::health::Onsets;
 use crate::ui::request::Request;
 use crate::ui::{AgentEvent, Pace};
 use crate::wire::{Message, Opened};
@@ -62,6 +64,8 @@ use crate::wire::{Message, Opened};
 const CONSOLE_RETRY_MS: u64 = 20;
 /// Interval between log lines that say why the gate is closed.
 const GATE_LINE_MS: u64 = 5_000;
+/// Interval between looks at the health.
+const HEALTH_MS: u64 = 1_000;
 /// Interval between checks for exited children.
 const REAP_MS: u64 = 1_000;
 
@@ -105,6 +109,13 @@ pub struct Agent {
     system: System,
     event_log: Box<EventLog>,
     hooks: Hooks,
+    onsets: Onsets,
+    /// When to next look at the health.
+    health_ms: u64,
+    /// The version that a command has said to be installed.
+    installed: Option<Version>,
+    /// The file that tells commands that this node has left.
+    left_file: PathBuf,
     cluster: Box<Cluster>,
     configs: Box<Configs>,
     config_area: Option<ConfigArea>,
@@ -170,6 +181,9 @@ impl Agent {
             };
             io::Error::other(format!("socket {}: {error}{hint}", socket.display()))
         })?;
+        let left_file = absence::left(&socket);
+        // It is usually not there.
+        let _ = std::fs::remove_file(&left_file);
         let now_ms = clock::boottime_ms();
         let emulated = emulate.is_some();
         let boot = Boot { node, nonce, boot_id, clock_s: clock::wall_clock_s(), random: clock::random_u64() };
@@ -212,6 +226,10 @@ impl Agent {
             system: System::Booting,
             event_log: Box::new(EventLog::new()),
             hooks,
+            onsets: Onsets::NONE,
+            health_ms: now_ms,
+            installed: None,
+            left_file,
             cluster,
             configs,
             config_area,

@@ -81,6 +81,8 @@ impl Agent {
             // too.
             let _ = gate::mark_left(self.machine.boot_id);
         }
+        // Without the file, `quorate check` takes the missing agent for a fault.
+        let _ = std::fs::write(&self.left_file, "");
         // In a single-node cluster there is no peer to ask, and none to fence us.
         let end = if self.cluster.nodes.len() == 1 { End::Left } else { end };
         log::info!("{end}; {}", if self.shutdown.is_some() { "shutting down" } else { "reboot the machine to rejoin" });

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use super::{Agent, GATE_LINE_MS};
+use super::{Agent, GATE_LINE_MS, HEALTH_MS};
 use crate::agent::config::refusal::because;
 use crate::agent::dlm::lockspace_info;
 use crate::agent::host::memory;
@@ -11,6 +11,7 @@ use crate::agent::net::peers::Peers;
 use crate::agent::operator::logger;
 use crate::agent::workload::leaving::Leaving;
 use crate::api::State;
+use crate::base::Version;
 use crate::drv::os::process;
 use crate::heuristics::Tracker;
 use crate::ui::date::WallClock;
@@ -21,8 +22,10 @@ use crate::ui::refusal::refusal;
 use crate::ui::render::sentence;
 use crate::ui::request::Request;
 use crate::ui::services::requests;
-use crate::ui::{AgentInfo, Counter, Memory, ServiceInfo, Snapshot, answer, reply};
+use crate::ui::{AgentEvent, AgentInfo, Counter, Memory, ServiceInfo, Snapshot, answer, reply};
 use crate::wire::Refusal;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 impl Agent {
     /// Serves consoles, clients and hooks. The snapshot is only created when needed.
@@ -30,6 +33,10 @@ impl Agent {
         let gate_line_due = now_ms >= self.gate_line_ms;
         if gate_line_due {
             self.gate_line_ms = now_ms + GATE_LINE_MS;
+        }
+        let health_due = now_ms >= self.health_ms;
+        if health_due {
+            self.health_ms = now_ms + HEALTH_MS;
         }
         let events_due = self.event_log.ring().next_number() != self.events_reported;
         if events_due {
@@ -57,6 +64,7 @@ impl Agent {
         let (emulated, started_ms, events_reported) = (self.emulated, self.started_ms, self.events_reported);
         let (started_cpu_ms, request_pending) = (self.started_cpu_ms, self.request_pending);
         let refused = configs.refused(now_ms).map(|(config, why)| (config, because(why)));
+        let (mut onsets, lasting, installed) = (self.onsets, self.onsets.lasting(), Cell::new(self.installed));
         // The request accepted in this turn, with the node that it names.
         let accepted = Cell::new(None);
         let with_snapshot = |use_snapshot: &mut dyn FnMut(&Snapshot<'_>)| {
@@ -64,7 +72,9 @@ impl Agent {
             let drops = counters(&machine.peers);
             let agent = AgentInfo {
                 cluster,
-                version: env!("CARGO_PKG_VERSION"),
+                version: VERSION,
+                installed: installed.get(),
+                lasting,
                 now_ms,
                 clock: WallClock::read(),
                 uptime_ms: now_ms.saturating_sub(started_ms),
@@ -97,8 +107,9 @@ impl Agent {
             };
             use_snapshot(&Snapshot { status: &status, agent: &agent, traces: event_log.ring() });
         };
-        if events_due || gate_line_due {
+        if events_due || gate_line_due || health_due {
             with_snapshot(&mut |snapshot| {
+                onsets = onsets.after(snapshot);
                 for entry in snapshot.traces.since(events_reported) {
                     logger::event(Level::of(&entry.what), sentence(snapshot, entry));
                     hooks.on_event(snapshot, entry);
@@ -108,7 +119,10 @@ impl Agent {
                 }
             });
         }
-        hooks.turn();
+        // The programs of hooks are on the real root.
+        if !hooks.are_idle() && !host.is_in_initramfs() {
+            hooks.turn();
+        }
         let mut applied = None;
         let accept = |query: &Query, snapshot: &Snapshot<'_>| {
             if let Query::Do(request) = *query
@@ -150,6 +164,12 @@ impl Agent {
                         };
                         settings.map(|settings| applied = Some(settings))
                     }
+                    SocketQuery::Installed(version) => {
+                        installed.set(Some(Version::written(version)));
+                        let due = format_args!("the agent runs version {VERSION} until the next boot of this node");
+                        let state = if version == VERSION { State::Done } else { State::Waiting };
+                        return reply::plain(out, |text| reply::outcome(state, due, text));
+                    }
                     SocketQuery::SystemUp => {
                         *host = Host::Up;
                         Ok(())
@@ -178,6 +198,11 @@ impl Agent {
         consoles.put_lines();
         self.console_pending = consoles.flush();
         self.events_reported = self.event_log.ring().next_number();
+        (self.onsets, self.installed) = (onsets, installed.get());
+        // A node that leaves no longer sees the faults, which is not their end.
+        if onsets.lasting() != lasting && !matches!(self.leaving, Leaving::Asking { .. } | Leaving::Gone) {
+            self.event_log.record(now_ms, AgentEvent::Health(onsets.lasting()));
+        }
         if let Some(settings) = applied {
             self.apply(&settings);
         }

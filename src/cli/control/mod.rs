@@ -1,6 +1,7 @@
 //! The commands that ask a running agent, or make a request to it.
 
 pub(super) mod ask;
+pub(crate) mod check;
 pub(crate) mod follow;
 pub(crate) mod membership;
 pub(crate) mod service;

@@ -39,7 +39,7 @@ show!(
     StatusCommand,
     "status",
     Status,
-    "Show quorum, nodes, storage, and what the node waits for. Exit code 1: not quorate."
+    "Show health, quorum, nodes, storage, and what the node waits for. Exit code 1: not quorate."
 );
 show!(NodesCommand, "nodes", Nodes, "Show every node: online or not, incarnation, last seen.");
 show!(ServicesCommand, "services", Services, "Show where each service runs, or why it does not.");

@@ -46,6 +46,8 @@ pub enum SocketQuery<'a> {
     ConfigPut(usize, &'a str),
     /// The new configuration is complete: stage it.
     ConfigApply,
+    /// This version is installed. `Waiting` if the agent is of another one.
+    Installed(&'a str),
     /// The operating system can run services.
     SystemUp,
     /// The operating system is shutting down. Have the services stopped?
@@ -115,6 +117,8 @@ impl<'a> SocketQuery<'a> {
                     SocketQuery::Verdict(service_command(command)?)
                 } else if let Some(directory) = line.strip_prefix("mount ") {
                     SocketQuery::Mount(directory)
+                } else if let Some(version) = line.strip_prefix("installed ") {
+                    SocketQuery::Installed(version)
                 } else if let Some(what) = line.strip_prefix("forced ") {
                     SocketQuery::Forced(what)
                 } else if let Some(word) = line.strip_prefix("wait ") {
@@ -143,7 +147,7 @@ impl<'a> SocketQuery<'a> {
         match self {
             SocketQuery::Typed(Query::Do(_) | Query::May(_)) | SocketQuery::Verdict(_) => true,
             SocketQuery::Forced(_) | SocketQuery::ConfigPut(..) | SocketQuery::ConfigApply => true,
-            SocketQuery::SystemUp | SocketQuery::SystemDown => true,
+            SocketQuery::Installed(_) | SocketQuery::SystemUp | SocketQuery::SystemDown => true,
             SocketQuery::Typed(_) | SocketQuery::MayMount | SocketQuery::Mount(_) | SocketQuery::DataDisks => false,
             SocketQuery::Reached(_) | SocketQuery::Fenced(..) | SocketQuery::Answered(_) | SocketQuery::Left => false,
             SocketQuery::EventsSince(_) | SocketQuery::IsActive(_) | SocketQuery::ConfigRunning => false,
@@ -179,6 +183,7 @@ impl Display for SocketQuery<'_> {
             SocketQuery::IsActive(config) => write!(f, "config status {} {:08x}", config.version, config.digest),
             SocketQuery::ConfigPut(offset, hex) => write!(f, "config put {offset} {hex}"),
             SocketQuery::ConfigApply => f.write_str("config apply"),
+            SocketQuery::Installed(version) => write!(f, "installed {version}"),
             SocketQuery::SystemUp => f.write_str("system up"),
             SocketQuery::SystemDown => f.write_str("system down"),
         }
@@ -222,8 +227,15 @@ mod tests {
         "logout",
     ];
     /// Modifying queries other than operator requests.
-    const CHANGE: [&str; 6] =
-        ["system up", "system down", "config apply", "config put 0 00", "forced register /dev/sda", "may leave"];
+    const CHANGE: [&str; 7] = [
+        "installed 1.0.0",
+        "system up",
+        "system down",
+        "config apply",
+        "config put 0 00",
+        "forced register /dev/sda",
+        "may leave",
+    ];
 
     #[test]
     fn a_client_that_may_only_read_changes_nothing() {

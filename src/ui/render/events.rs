@@ -118,6 +118,7 @@ impl Display for WithNames<'_, AgentEvent> {
                 let took = Age(activated_ms.unwrap_or(since_ms).saturating_sub(since_ms));
                 write!(f, "Fenced {} in {took}: {}.", WithNames(self.0, node), WithNames(self.0, reason))
             }
+            AgentEvent::Health(troubles) => write!(f, "Health is {troubles}."),
             AgentEvent::JournalRecovered(name, journal) => write!(f, "GFS2 {name} has recovered journal {journal}."),
             AgentEvent::MountRefused(name, Some(device)) => write!(
                 f,

@@ -3,9 +3,11 @@
 
 use core::fmt::{self, Display, Formatter, Write};
 
+use super::super::health;
 use super::super::messages::waiting_kind;
 use super::super::services::row::{Condition, Row, rows};
 use super::super::snapshot::Snapshot;
+use super::super::trouble::Trouble;
 use crate::base::directives::Flags;
 use crate::base::{Durations, Phase};
 use crate::cluster::status::{DataStatus, NodeStatus, Waiting};
@@ -124,6 +126,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
     head(out, "info", "Version, cluster and node of this agent; always 1.")?;
     write!(out, "quorate_info{{version=\"{}\",cluster=\"{}\"", Label(agent.version), Label(&agent.cluster.name))?;
     writeln!(out, ",node=\"{}\",node_id=\"{}\"}} 1", Label(snapshot.name(status.node)), status.node)?;
+    health(snapshot, out)?;
     let view = status.view.as_ref();
     let active = view.is_some_and(|(_, phase)| *phase == Phase::Active);
     one(out, "quorate", "1 if the view is quorate.", flag(status.quorate))?;
@@ -190,6 +193,17 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
     one(out, "memory_used_bytes", "Bytes of the arena in use.", number(memory.used))?;
     one(out, "memory_high_water_bytes", "Peak arena usage in bytes.", number(memory.high_water))?;
     one(out, "memory_resident_bytes", "Resident set of the agent.", memory.resident.map(Value::Number))
+}
+
+fn health(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
+    let counted = health::counted(snapshot);
+    one(out, "health", "0 if ok, 1 if degraded, 2 if critical.", number(counted.health() as u8))?;
+    head(out, "health_reason", "1 while a reason of this kind counts for the health.")?;
+    Trouble::ALL.iter().try_for_each(|trouble| {
+        let (reason, health, value) =
+            (trouble.as_str(), trouble.health().as_str(), u8::from(counted.contains(*trouble)));
+        writeln!(out, "quorate_health_reason{{reason=\"{reason}\",health=\"{health}\"}} {value}")
+    })
 }
 
 fn services(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {

@@ -3,14 +3,10 @@
 
 use core::fmt::{self, Write};
 
+use super::super::alarms::alarms;
+use super::super::health;
 use super::super::json::Json;
-use super::super::messages::mounts::Unfenced;
-use super::super::messages::services::some_nodes;
-use super::super::messages::{
-    Age, Count, Disk, LostSlots, Now, RemoveKey, WithNames, phase, qdisk_trouble, stage, waiting_kind,
-};
-use super::super::services::notes;
-use super::super::services::row::rows;
+use super::super::messages::{Age, Now, WithNames, phase, qdisk_trouble, stage, waiting_kind};
 use super::super::snapshot::{Leaving, Snapshot};
 use super::super::wrap::Wrap;
 use super::{stats, summary};
@@ -34,7 +30,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     {
         unreachable(snapshot, out)?;
     }
-    alarms(snapshot, |alarm| writeln!(out, "ALARM: {alarm}"))?;
+    alarms(snapshot, &mut |_, alarm| writeln!(out, "ALARM: {alarm}"))?;
     if let Some(trouble) = qdisk_trouble(snapshot) {
         writeln!(out, "Quorum disk: {trouble}; see `qdisk`")?;
     }
@@ -101,6 +97,7 @@ fn unreachable(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
 pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
     let (status, agent) = (snapshot.status, snapshot.agent);
     json.text("version", agent.version)?;
+    json.object("health", |json| health_json(snapshot, json))?;
     json.number("config_version", status.config.version)?;
     json.number("cluster_id", agent.cluster.id.0)?;
     json.text("node_name", snapshot.name(status.node))?;
@@ -129,7 +126,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
         json.text("kind", waiting_kind(&status.waiting_for))?;
         json.text("text", WithNames(snapshot, status.waiting_for))
     })?;
-    json.list("alarms", |list| alarms(snapshot, |alarm| list.text("", alarm)))?;
+    json.list("alarms", |list| alarms(snapshot, &mut |_, alarm| list.text("", alarm)))?;
     json.maybe_text("qdisk_trouble", qdisk_trouble(snapshot))?;
     json.maybe_text("leaving", agent.leaving)?;
     json.maybe_text("self_fence", status.self_fence.map(|why| WithNames(snapshot, why)))?;
@@ -138,91 +135,19 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
     stats::json(snapshot, json)
 }
 
-/// Faults that do not block this node yet. `Waiting for` names the one that does.
-fn alarms(snapshot: &Snapshot<'_>, mut emit: impl FnMut(fmt::Arguments<'_>) -> fmt::Result) -> fmt::Result {
-    let witnesses = || snapshot.status.nodes.iter().filter(|node| !node.returned_keys.is_empty());
-    if witnesses().next().is_some() {
-        emit(format_args!(
-            "the key of a fenced node has come back, so {} may have written to the data disks. Find out whether the \
-             target has restarted, and check the file systems. Then run `quorate dismiss` on {}",
-            some_nodes(snapshot, witnesses().fold(NodeSet::EMPTY, |all, node| all.union(node.returned_keys))),
-            some_nodes(snapshot, witnesses().map(|node| node.id).collect())
-        ))?;
-    }
-    if let times @ 1.. = snapshot.status.alarms.unfinished_steps {
-        emit(format_args!(
-            "the agent could not finish a decision ({}). This is a bug that may delay a fence, but puts no data at \
-             risk. Please report it with `events`, then `quorate dismiss`",
-            Count(times as usize, "time")
-        ))?;
-    }
-    if snapshot.agent.in_kernel_domain {
-        emit(format_args!(
-            "SELinux runs the agent as kernel_t, which may forbid it to start or stop anything. Run `quorate setup`, \
-             which lets systemd start the agent, and reboot this node"
-        ))?;
-    }
-    notes::outdated(snapshot, true, &mut |note| emit(format_args!("service {note}")))?;
-    for row in rows(snapshot) {
-        let strays = row.nodes_with(|report| report.is_stray() && report.is_certain());
-        if row.is_enabled() && !strays.is_empty() {
-            emit(format_args!(
-                "service {} has a stray copy on {}. See `services`",
-                row.name(),
-                some_nodes(snapshot, strays)
-            ))?;
-        }
-        for node in row.tainted().iter().filter(|node| row.stranded(*node).is_some()) {
-            emit(format_args!(
-                "after a disk fault, service {} can neither run on {} nor leave it without a reset. See `services`",
-                row.name(),
-                snapshot.short_name(node).as_str()
-            ))?;
-        }
-    }
-    for mismatch in snapshot.agent.mismatches {
-        emit(format_args!("{}", WithNames(snapshot, *mismatch)))?;
-    }
-    for node in snapshot.status.nodes.iter().filter(|node| node.kept_out_ms > 0) {
-        emit(format_args!(
-            "{0} failed repeatedly and is kept out. It joins after {1} s more of uninterrupted heartbeats, or by \
-             `quorate admit {0}` on the coordinator",
-            snapshot.short_name(node.id).as_str(),
-            node.kept_out_ms.div_ceil(1000)
-        ))?;
-    }
-    for (disk, paths) in (0..).map(Disk).zip(snapshot.agent.paths).filter(|(_, paths)| paths.in_use < paths.known) {
-        emit(format_args!(
-            "{} has paths that are not in use: {} of {}. `dmesg | grep 'quorate.*path'` names them",
-            WithNames(snapshot, disk),
-            paths.known - paths.in_use,
-            paths.known
-        ))?;
-    }
-    for (name, device) in
-        snapshot.agent.lockspaces.iter().filter_map(|lockspace| Some((lockspace.name, lockspace.unfenced?)))
-    {
-        emit(format_args!("{}", Unfenced(name, device)))?;
-    }
-    if !snapshot.lost_slots().is_empty() {
-        emit(format_args!("the quorum disk's votes do not count: {}", LostSlots(snapshot)))?;
-    }
-    if matches!(snapshot.status.waiting_for, Waiting::ForeignKey { .. }) {
-        return Ok(());
-    }
-    for (index, disk) in snapshot.status.disks.iter().enumerate() {
-        let foreign = disk.keys.iter().find(|key| key.owner(snapshot.agent.cluster.id).is_none());
-        if let Some(&key) = foreign {
-            let disk = index as u8;
-            emit(format_args!(
-                "{} has the key {key} of another cluster. If a node fails now, the others may have to wait until this \
-                 key is gone. {}",
-                WithNames(snapshot, Disk(disk)),
-                WithNames(snapshot, RemoveKey { disk, key })
-            ))?;
-        }
-    }
-    Ok(())
+fn health_json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
+    let counted = health::counted(snapshot);
+    json.text("state", counted.health().as_str())?;
+    json.list("reasons", |list| {
+        health::reasons(snapshot, &mut |trouble, _, clause| {
+            list.object("", |json| {
+                json.text("kind", trouble.as_str())?;
+                json.text("health", trouble.health().as_str())?;
+                json.flag("pending", !counted.contains(trouble))?;
+                json.text("text", clause)
+            })
+        })
+    })
 }
 
 /// The limits of this cluster's fencing, given its configuration and its disks.

@@ -1,7 +1,8 @@
-//! The first three lines of `status`: quorum, nodes and storage.
+//! The first lines of `status`: health, quorum, nodes and storage.
 
 use core::fmt::{self, Formatter};
 
+use super::super::health::Verdict;
 use super::super::messages::{Count, Plain, When};
 use super::super::snapshot::{Leaving, Snapshot};
 use crate::base::limits::NODES_MAX;
@@ -11,6 +12,7 @@ use crate::disk::NodeFlags;
 
 /// Passes each of the lines to `emit`.
 pub(super) fn lines(snapshot: &Snapshot<'_>, emit: &mut dyn FnMut(fmt::Arguments<'_>) -> fmt::Result) -> fmt::Result {
+    emit(format_args!("Health: {}", Verdict(snapshot)))?;
     emit(format_args!("Quorate: {}", fmt::from_fn(|f| quorum(snapshot, f))))?;
     emit(format_args!("Nodes: {}", fmt::from_fn(|f| nodes(snapshot, f))))?;
     emit(format_args!("Storage: {}", storage(snapshot)))

@@ -42,6 +42,8 @@ pub fn with_snapshot<T>(
     let agent = AgentInfo {
         cluster,
         version,
+        installed: None,
+        lasting: quorate::ui::trouble::Troubles::ALL,
         now_ms,
         clock: Default::default(),
         uptime_ms,

@@ -3,6 +3,7 @@
 mod answers;
 mod check_disk;
 mod client;
+mod health;
 mod pr_commands;
 mod qdisk_commands;
 mod qdisk_show;

@@ -44,9 +44,9 @@ unit = "apache2.service"
 "#;
 
 const BUSY: Failure = Failure { resource: 0, operation: Operation::Stop, fault: Fault::Busy };
-const DAMAGED: Failure = Failure { resource: 0, operation: Operation::Start, fault: Fault::Damaged };
-const CRASHED: Failure = Failure { resource: 1, operation: Operation::Check, fault: Fault::NotRunning };
-const MISSING: Failure = Failure { resource: 1, operation: Operation::Probe, fault: Fault::NotInstalled };
+pub const DAMAGED: Failure = Failure { resource: 0, operation: Operation::Start, fault: Fault::Damaged };
+pub const CRASHED: Failure = Failure { resource: 1, operation: Operation::Check, fault: Fault::NotRunning };
+pub const MISSING: Failure = Failure { resource: 1, operation: Operation::Probe, fault: Fault::NotInstalled };
 
 fn request(verb: Verb, to: Option<u8>) -> ServiceRequest {
     let service = if verb == Verb::Drain { ServiceId::NONE } else { ServiceId::of("web") };
@@ -54,9 +54,9 @@ fn request(verb: Verb, to: Option<u8>) -> ServiceRequest {
 }
 
 /// Five members and the service `web`, as node 1 sees them.
-struct World {
+pub struct World {
     cluster: Cluster,
-    status: Status,
+    pub status: Status,
     reports: Reports,
     pending: Option<ServiceRequest>,
     names: Vec<ServiceName>,
@@ -64,10 +64,10 @@ struct World {
 }
 
 /// A change of the world in which `web` runs on node 1.
-type Edit = fn(&mut World) -> &mut World;
+pub type Edit = fn(&mut World) -> &mut World;
 
 impl World {
-    fn new() -> World {
+    pub fn new() -> World {
         let text = std::fs::read_to_string("configs/five-node.toml").unwrap() + WEB;
         let cluster = Cluster { services: schema::text::cluster(&text).unwrap().services, ..scene::cluster() };
         let services = [ServiceReport {
@@ -89,7 +89,7 @@ impl World {
         world
     }
 
-    fn and(&mut self, edit: impl FnOnce(&mut World)) -> &mut World {
+    pub fn and(&mut self, edit: impl FnOnce(&mut World)) -> &mut World {
         edit(self);
         self
     }
@@ -98,19 +98,19 @@ impl World {
         &mut self.status.view.as_mut().unwrap().0
     }
 
-    fn report(&mut self, id: u8) -> &mut ServiceReport {
+    pub fn report(&mut self, id: u8) -> &mut ServiceReport {
         &mut self.reports[node(id).index()].as_mut().unwrap().services[0]
     }
 
-    fn is(&mut self, id: u8, state: State) -> &mut World {
+    pub fn is(&mut self, id: u8, state: State) -> &mut World {
         self.and(|w| w.report(id).state = state)
     }
 
-    fn unable(&mut self, id: u8, failure: Failure) -> &mut World {
+    pub fn unable(&mut self, id: u8, failure: Failure) -> &mut World {
         self.is(id, State::Stopped).and(|w| w.report(id).obstacle = Some(Obstacle::Failed(failure)))
     }
 
-    fn stuck(&mut self, on_stuck: OnStuck) -> &mut World {
+    pub fn stuck(&mut self, on_stuck: OnStuck) -> &mut World {
         *self.report(1) = ServiceReport { state: State::Stuck, failure: Some(BUSY), on_stuck, ..*self.report(1) };
         self
     }
@@ -123,7 +123,7 @@ impl World {
         self.and(|w| w.traces.record(90_000, AgentEvent::Core(Trace::Service(event))))
     }
 
-    fn agreed(&mut self, verb: Verb, to: Option<u8>) -> &mut World {
+    pub fn agreed(&mut self, verb: Verb, to: Option<u8>) -> &mut World {
         self.view().directives.amend(node(1), request(verb, to));
         self.log(ServiceEvent::Amended(Amendment { serial: 0, by: node(1), request: request(verb, to) }))
     }
@@ -134,7 +134,7 @@ impl World {
         self.is(1, State::Stopped)
     }
 
-    fn with_snapshot<T>(&self, use_snapshot: impl FnOnce(&Snapshot<'_>) -> T) -> T {
+    pub fn with_snapshot<T>(&self, use_snapshot: impl FnOnce(&Snapshot<'_>) -> T) -> T {
         let specs: Vec<_> = self.cluster.services.iter().map(|service| ServiceSpec::of(&service)).collect();
         let view = &self.status.view.as_ref().unwrap().0;
         let overview = Overview { view, specs: &specs, reports: &self.reports, plan: Plan::default() };

@@ -30,13 +30,14 @@ fn one_dead() -> Status {
 }
 
 #[test]
-fn status_begins_with_three_lines_and_fits_a_screen() {
+fn status_begins_with_four_lines_and_fits_a_screen() {
     let text = with(&one_dead(), &cluster(), |snapshot| ask("status", snapshot).1);
-    let want = "Quorate: yes, 8 of 9 votes, 5 needed (3 more may fail)\n\
+    let want = "Health: degraded: my-vm4 is offline\n\
+                Quorate: yes, 8 of 9 votes, 5 needed (3 more may fail)\n\
                 Nodes: 4 of 5 online; offline: my-vm4 (fenced 15:29:20)\n\
                 Storage: may be used\n";
     // This leaves room for the prompt, mounts, services and warnings.
-    assert!(text.starts_with(want) && text.lines().count() <= 15, "{text}");
+    assert!(text.starts_with(want) && text.lines().count() <= 16, "{text}");
 }
 
 #[test]

@@ -153,6 +153,14 @@ fn every_hook_event_has_an_entry() {
     assert_none("docs/guide/alarms.md lacks", words.filter(|word| !has_entry(word)).collect());
 }
 
+#[test]
+fn every_reason_for_bad_health_has_a_row() {
+    let page = fs::read_to_string("docs/guide/monitoring.md").unwrap();
+    let kinds = quorate::ui::trouble::Trouble::ALL.iter();
+    let rows = kinds.map(|kind| format!("| `{}` | {} |", kind.as_str(), kind.health().as_str()));
+    assert_none("docs/guide/monitoring.md lacks", rows.filter(|row| !page.contains(row)).collect());
+}
+
 /// A reader who searches for the words of an alarm finds them in a heading or in a quotation.
 #[test]
 fn every_alarm_has_an_entry() {

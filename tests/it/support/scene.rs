@@ -55,7 +55,7 @@ pub fn active() -> Status {
             staged: ConfigStamp::NONE,
             other_config: None,
             incarnation: Incarnation(7),
-            flags: NodeFlags::all().difference(NodeFlags::CANNOT_FENCE),
+            flags: NodeFlags::all() - NodeFlags::CANNOT_FENCE - NodeFlags::UPLINK_DOWN - NodeFlags::UPLINK_SILENT,
             score: 2,
             seen_ms_ago: Some(40 * u64::from(id)),
             tolerated: quorate::cluster::status::Tolerance::AsConfigured,
@@ -340,6 +340,8 @@ pub fn with_plocks<T>(
     let agent = AgentInfo {
         cluster,
         version: "0.1.0",
+        installed: None,
+        lasting: quorate::ui::trouble::Troubles::ALL,
         now_ms: 95_250,
         clock: quorate::ui::date::WallClock { boot_unix_ms: Some(1_795_361_350_000), offset_s: 0 },
         uptime_ms: 93_784_000,

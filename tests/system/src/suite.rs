@@ -32,6 +32,7 @@ const WITHOUT_VMS: &[(&str, When, Test)] = &[
     ("containers::package", Full, containers::package),
     ("containers::web", Full, containers::web),
     ("containers::accidents", Full, accidents::services),
+    ("containers::health", Full, accidents::health),
     ("containers::two-nodes", Full, accidents::two_nodes),
 ];
 

@@ -9,7 +9,7 @@ use fs_err as fs;
 use super::results::{self, Count};
 use crate::build::{self, BINARY_BYTES_MAX};
 use crate::package::{deb, rpm};
-use crate::{apt, process};
+use crate::{apt, paths, process};
 
 /// Simulated clusters for each commit: a minute or two on two cores.
 const SEEDS: &str = "300";
@@ -52,7 +52,7 @@ const fn check(name: &'static str, kind: Kind, run: fn(bool) -> Result<Count>) -
     Check { name, kind, run }
 }
 
-pub const CHECKS: [Check; 15] = [
+pub const CHECKS: [Check; 16] = [
     check("packages", Kind::Plain, packages),
     check("format", Kind::Plain, |_| cargo(&["fmt", "--all", "--check"])),
     check("lint", Kind::Plain, lint),
@@ -60,6 +60,7 @@ pub const CHECKS: [Check; 15] = [
     check("unit", Kind::Plain, unit),
     check("binary", Kind::Plain, binary),
     check("page", Kind::Plain, |_| this(&["page"])),
+    check("alerts", Kind::Plain, alerts),
     check("sim::tests", Kind::Computes, |_| cargo_test(&build::SIMULATORS)),
     check("sim::seeds", Kind::Computes, |_| this(&["sim", "--seeds", SEEDS, "--from", &first_seed().to_string()])),
     check("explore", Kind::Computes, |_| this(&["explore", "--singles"])),
@@ -105,6 +106,14 @@ fn binary(_: bool) -> Result<Count> {
     println!("{bytes} bytes, at most {BINARY_BYTES_MAX}");
     ensure!(bytes <= BINARY_BYTES_MAX, "the static binary has {bytes} bytes, above {BINARY_BYTES_MAX}");
     deb::lint().and(rpm::lint()).map(|()| Count::ONE)
+}
+
+/// The rules for Prometheus that the package ships.
+fn alerts(_: bool) -> Result<Count> {
+    // Unpacked, because installing the package would start a server.
+    let promtool = apt::unpack("prometheus", &["prometheus"])?.join("usr/bin/promtool");
+    let tests = paths::workspace().join("tests/data/tables/alerts.yml");
+    process::run(Command::new(promtool).args(["test", "rules"]).arg(tests)).map(|()| Count::ONE)
 }
 
 /// Made of the commit, so that each one is tried with seeds of its own, and the same ones whenever it is tried again. 1

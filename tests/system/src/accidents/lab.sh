@@ -147,6 +147,24 @@ says() {
 	quorate $1 2>&1 | tr -s ' \n' ' ' | grep "$2"
 }
 
+# The hook. It notes its verdict, then the gauge, the exit code of the check, and the kinds of reasons.
+record_health() {
+	quorate check || code=$?
+	gauges=$(quorate metrics | sed -n 's/^quorate_health //p; s/^quorate_health_reason{reason="\([^"]*\).* 1$/\1/p')
+	echo $QUORATE_HEALTH check=${code:-0} gauge=$gauges "($QUORATE_TEXT)" >>"/disks/health-$QUORATE_SELF"
+}
+
+# Succeeds if hook, exit code and gauge have all told the verdict $1, with a reason of the kind $2.
+told() {
+	case $1 in ok) code=0 ;; degraded) code=1 ;; critical) code=2 ;; esac
+	grep "^$1 check=$code gauge=$code [a-z -]*$2" "/disks/health-$(hostname)"
+}
+
+# Succeeds if the hook has never been told a verdict that begins with $1.
+never_told() {
+	! grep -s "^$1" "/disks/health-$(hostname)"
+}
+
 # Imports a service with an address, a file system on $1 and the daemon $2, and defines it.
 import() {
 	echo "<cluster name='lab'><clusternodes><clusternode name='10.0.0.1'/></clusternodes><rm><service name='s'>

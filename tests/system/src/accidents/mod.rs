@@ -37,10 +37,17 @@ const ANSWERS_MIN: usize = 50;
 /// The client connects this often, and gives up after as long.
 const EVERY: Duration = Duration::from_millis(100);
 const NODES: [u8; 2] = [1, 2];
+/// Records each change of the health.
+const HOOK: &str = "[[hook]]\non = ['health']\nprogram = '/usr/sbin/record-health'\n";
 
 /// The accidents of services.
 pub fn services() -> Result<()> {
     play_all(include_str!("cases.txt"))
+}
+
+/// What an administrator is told of faults, and of harmless events.
+pub fn health() -> Result<()> {
+    play_all(include_str!("health.txt"))
 }
 
 /// Faults of network and storage in the cluster that setup writes for two machines, with each node as the owner.
@@ -121,6 +128,7 @@ fn play_all(text: &str) -> Result<()> {
     process::be_quiet();
     let system = System::install(|run| {
         let tree = Tree::extended(SERVERS_SUITE, "daemons", include_str!("packages.sh"), run)?;
+        tree.add_file("usr/sbin/record-health", 0o755, "#!/bin/sh\nexec lab record_health\n")?;
         tree.add_file("usr/sbin/lab", 0o755, include_str!("lab.sh")).map(|()| tree)
     })?;
     let cases = parse(text)?;
@@ -203,7 +211,7 @@ struct Stage {
 impl Stage {
     fn play(system: &Arc<System>, case: &Case<'_>) -> Result<Cost> {
         let second = if case.has_two_disks { "[[data]]\ndevice = 'data2/disk-part2'\n" } else { "" };
-        let toml = file_of_setup(case.has_ping)? + second;
+        let toml = file_of_setup(case.has_ping)? + second + HOOK;
         let nodes = Containers::boot_all(system, text::cluster(&toml)?)?;
         fs::write(nodes.disks.join("cluster.toml"), toml)?;
         let mut stage = Stage { nodes, off: Vec::new(), resets: 0, answers: Arc::default(), client: None };

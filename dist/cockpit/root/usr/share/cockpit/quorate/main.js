@@ -5,7 +5,7 @@ import { EXIT, query } from "./command.js";
 import { configuration, drift, loadSource } from "./configuration.js";
 import { h, patch } from "./dom.js";
 import { COMPILED, SOURCE, exists } from "./file.js";
-import { alarms, overview, unknownVerdicts } from "./overview.js";
+import { alarms, health, overview, unknownVerdicts } from "./overview.js";
 import { poll, refresh } from "./refresh.js";
 import { repair } from "./setup.js";
 import { button, clock, hint, notice } from "./widgets.js";
@@ -67,7 +67,8 @@ function header(cluster, editing) {
     const tab = (label, href, current) => h("a", { href, "aria-current": current && "page" }, label);
     return h("header.top",
         h("div", h("h1", cluster?.status.cluster ?? "Cluster"),
-            cluster && hint(`Seen from ${cluster.status.node_name} at ${clock(cluster.readAtMs)}`)),
+            cluster && hint(`Seen from ${cluster.status.node_name} at ${clock(cluster.readAtMs)}`),
+            cluster && health(cluster)),
         h("nav", tab("Overview", "#/", !editing), tab("Configuration", "#/configuration", editing)));
 }
 

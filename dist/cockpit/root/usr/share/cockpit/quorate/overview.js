@@ -48,7 +48,20 @@ function redundancy({ status, nodes }) {
     return verdict("Redundancy", status.may_fail && !missing.length ? "good" : "warn", words, details);
 }
 
+const HEALTH_TONES = { ok: "good", degraded: "warn", critical: "bad" };
+
+// An agent that is older than this page reports no health.
+export const health = ({ status }) => status.health && h("p",
+    state(HEALTH_TONES[status.health.state], `Health: ${status.health.state}`));
+
+function reasons({ health }) {
+    const counted = health?.reasons.filter(reason => !reason.pending) ?? [];
+    return counted.length > 0 && notice(HEALTH_TONES[health.state], `The cluster is ${health.state}`,
+        counted.map(reason => h("p", `${reason.text}.`)));
+}
+
 export const alarms = ({ status }) => [
+    reasons(status),
     status.self_fence && notice("bad", "This machine is about to reset", h("p", capital(status.self_fence))),
     status.leaving && notice("warn", "This node is leaving", h("p", capital(status.leaving))),
     status.waiting_for.kind !== "nothing" && notice("warn", "The cluster is waiting",

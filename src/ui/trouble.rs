@@ -1,0 +1,113 @@
+//! The kinds of reasons for bad health: their names, how grave they are, and what they mean.
+
+use core::fmt::{self, Display, Formatter};
+
+use crate::api::report::Health;
+
+macro_rules! troubles {
+    ($($variant:ident, $name:literal, $health:ident, $meaning:literal;)*) => {
+        /// A kind of reason.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum Trouble {
+            $(#[doc = $meaning] $variant,)*
+        }
+
+        impl Trouble {
+            /// All kinds, the critical ones first.
+            pub const ALL: &[Trouble] = &[$(Trouble::$variant),*];
+
+            /// The word in JSON, metrics and events.
+            pub const fn as_str(self) -> &'static str {
+                [$($name),*][self as usize]
+            }
+
+            /// The verdict that it leads to.
+            pub const fn health(self) -> Health {
+                [$(Health::$health),*][self as usize]
+            }
+
+            /// A clause for people.
+            pub const fn meaning(self) -> &'static str {
+                [$($meaning),*][self as usize]
+            }
+        }
+    };
+}
+
+troubles! {
+    DataDisk, "data-disk", Critical, "a data disk does not work";
+    NotJoined, "not-joined", Critical, "this node has not joined the cluster";
+    NoQuorum, "no-quorum", Critical, "there is no quorum";
+    ViewNotActive, "view-not-active", Critical, "a fence or a join is not complete";
+    Mount, "mount", Critical, "a file system is not mounted";
+    Lockspace, "lockspace", Critical, "a lockspace grants no locks";
+    ServiceDown, "service-down", Critical, "a service is not running";
+    ReturnedKey, "returned-key", Critical, "a fenced node may have written";
+    Unfenced, "unfenced", Critical, "a file system has grown onto a disk without fencing";
+    NodeOffline, "node-offline", Degraded, "a node is offline";
+    PeerDisk, "peer-disk", Degraded, "a data disk does not work";
+    QuorumDisk, "quorum-disk", Degraded, "the quorum disk does not count";
+    Score, "score", Degraded, "the heuristics fail";
+    Network, "network", Degraded, "the clients' network fails";
+    Paths, "paths", Degraded, "a data disk has paths that are not in use";
+    Standby, "standby", Degraded, "a standby could not take over";
+    ServiceFault, "service-fault", Degraded, "a service needs attention";
+    Frozen, "frozen", Degraded, "a service is frozen";
+    ForeignKey, "foreign-key", Degraded, "a data disk has the key of another cluster";
+    Mismatch, "mismatch", Degraded, "a node's frames are refused";
+    KeptOut, "kept-out", Degraded, "a node has failed repeatedly";
+    ExampleKey, "example-key", Degraded, "the cluster's key is the public example";
+    Selinux, "selinux", Degraded, "SELinux may hinder the agent";
+    Bug, "bug", Degraded, "the agent has met a bug";
+    RebootDue, "reboot-due", Degraded, "another version is installed";
+}
+
+/// A set of kinds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Troubles(u32);
+
+impl Troubles {
+    /// The empty set.
+    pub const NONE: Troubles = Troubles(0);
+    /// All kinds.
+    pub const ALL: Troubles = Troubles((1 << Trouble::ALL.len()) - 1);
+
+    /// Adds a kind. Returns whether it is new.
+    pub fn insert(&mut self, trouble: Trouble) -> bool {
+        let is_new = !self.contains(trouble);
+        self.0 |= 1 << trouble as u32;
+        is_new
+    }
+
+    /// Is the kind in the set?
+    pub const fn contains(self, trouble: Trouble) -> bool {
+        self.0 & 1 << trouble as u32 != 0
+    }
+
+    /// The kinds that are in both sets.
+    #[must_use]
+    pub const fn intersection(self, other: Troubles) -> Troubles {
+        Troubles(self.0 & other.0)
+    }
+
+    /// The kinds, the critical ones first.
+    pub fn iter(self) -> impl Iterator<Item = Trouble> {
+        Trouble::ALL.iter().copied().filter(move |trouble| self.contains(*trouble))
+    }
+
+    /// The gravest verdict of these kinds.
+    pub fn health(self) -> Health {
+        self.iter().map(Trouble::health).max().unwrap_or(Health::Ok)
+    }
+}
+
+/// `ok`, or the verdict with the kinds: `critical (data-disk, service-down)`.
+impl Display for Troubles {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        f.write_str(self.health().as_str())?;
+        for (position, trouble) in self.iter().enumerate() {
+            write!(f, "{}{}", if position == 0 { " (" } else { ", " }, trouble.as_str())?;
+        }
+        f.write_str(if *self == Troubles::NONE { "" } else { ")" })
+    }
+}

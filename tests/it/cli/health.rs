@@ -1,0 +1,178 @@
+//! Which states count for the health, and after what time; and that all its outlets agree.
+
+use std::fs;
+
+use quorate::api::{Client, Reply, State as Progress};
+use quorate::base::directives::Verb;
+use quorate::base::service::{Obstacle, OnStuck, State};
+use quorate::base::{Incarnation, PrKey};
+use quorate::cluster::status::Stage;
+use quorate::config::Hook;
+use quorate::config::hook::{Kind, Kinds};
+use quorate::disk::NodeFlags;
+use quorate::ui::health::{Onsets, Verdict};
+use quorate::ui::{AgentInfo, Snapshot, answer};
+
+use super::service_texts::{CRASHED, DAMAGED, Edit, MISSING, World};
+use crate::support::lab::{Lab, tolerate_stalls};
+use crate::support::process::{wait_for, wait_until};
+use crate::support::scene::set;
+
+/// Looks at the world at this time. Returns the verdict.
+fn look(world: &World, onsets: &mut Onsets, now_ms: u64) -> String {
+    world.with_snapshot(|snapshot| {
+        let agent = AgentInfo { now_ms, ..*snapshot.agent };
+        *onsets = onsets.after(&Snapshot { agent: &agent, ..*snapshot });
+        let agent = AgentInfo { lasting: onsets.lasting(), ..agent };
+        Verdict(&Snapshot { agent: &agent, ..*snapshot }).to_string()
+    })
+}
+
+/// In the sample, node 3 has last left, and node 4 was last fenced.
+fn off(world: &mut World, id: usize) -> &mut World {
+    world.and(|w| (w.status.nodes[id - 1].member, w.status.nodes[id - 1].alive) = (false, false))
+}
+
+fn lacks(world: &mut World, flag: NodeFlags) -> &mut World {
+    world.and(|w| w.status.nodes[4].flags.remove(flag))
+}
+
+/// A state, the seconds for which it is pending, and the verdict after that.
+const STATES: &[(Edit, u64, &str)] = &[
+    (|w| w.and(|w| w.status.disks[0].usable = false), 5, "critical: data disk /dev/sda does not work"),
+    (|w| w.and(|w| w.status.gate_open = None), 120, "critical: this node has not joined the cluster"),
+    (|w| w.and(|w| w.status.quorate = false), 15, "critical: there is no quorum"),
+    (|w| w.and(|w| w.status.stage = Stage::Committed), 15, "critical: a fence or a join is not complete"),
+    (|w| w.is(1, State::Starting), 120, "critical: service web is not running (starting)"),
+    (|w| w.is(1, State::Stopped), 120, "critical: service web is not running (waiting)"),
+    (
+        |w| w.unable(1, DAMAGED).unable(2, DAMAGED).unable(3, DAMAGED),
+        5,
+        "critical: service web is not running (failed)",
+    ),
+    (|w| w.agreed(Verb::Stop, None).stuck(OnStuck::Ask), 5, "critical: service web is not running (stuck)"),
+    (|w| w.and(|w| w.status.nodes[1].returned_keys = set(&[4])), 5, "critical: a fenced node may have written"),
+    (|w| off(w, 4), 0, "degraded: my-vm4 is offline"),
+    (|w| off(w, 3), 600, "degraded: my-vm3 is offline"),
+    (|w| off(w, 5), 600, "degraded: my-vm5 is offline"),
+    (|w| off(off(w, 3), 4), 0, "degraded: my-vm3, my-vm4 are offline"),
+    (|w| w.and(|w| w.status.nodes[2].alive = false), 5, "degraded: my-vm3 is offline"),
+    (|w| lacks(w, NodeFlags::GATE_OPEN | NodeFlags::QDISK_OK), 600, "degraded: my-vm5 is offline"),
+    (|w| lacks(w, NodeFlags::DATA_OK), 5, "degraded: a data disk does not work on my-vm5"),
+    (|w| lacks(w, NodeFlags::QDISK_OK), 5, "degraded: the quorum disk does not count on my-vm5"),
+    (|w| lacks(w, NodeFlags::SCORE_OK), 30, "degraded: the heuristics fail on my-vm5"),
+    (|w| w.unable(2, MISSING), 5, "degraded: service web cannot fail over to my-vm2"),
+    (
+        |w| w.and(|w| w.report(2).obstacle = Some(Obstacle::Booting)),
+        600,
+        "degraded: service web cannot fail over to my-vm2",
+    ),
+    (|w| w.agreed(Verb::Drain, Some(2)), 600, "degraded: service web cannot fail over to my-vm2"),
+    (|w| w.agreed(Verb::Freeze, None), 600, "degraded: service web is frozen"),
+    (|w| w.and(|w| w.report(1).failure = Some(CRASHED)), 0, "degraded: service web has failed on my-vm1"),
+    (
+        |w| w.and(|w| w.status.disks[0].keys.push(PrKey(0x1234)).unwrap()),
+        5,
+        "degraded: a data disk has the key of another cluster",
+    ),
+];
+
+#[test]
+fn a_reason_counts_when_it_has_outlasted_its_grace_time() {
+    for (edit, grace_s, want) in STATES {
+        let (mut world, mut onsets) = (World::new(), Onsets::NONE);
+        assert_eq!(look(&world, &mut onsets, 0), "ok");
+        edit(&mut world);
+        let pending = format!("ok, unless this lasts: {}", want.split_once(": ").unwrap().1);
+        let seconds = (0..700).find(|s| look(&world, &mut onsets, 1000 * s) != pending);
+        assert_eq!((seconds, look(&world, &mut onsets, 700_000)), (Some(*grace_s), (*want).to_owned()));
+    }
+}
+
+#[test]
+fn a_service_that_an_operator_has_stopped_is_no_reason() {
+    let (mut world, mut onsets) = (World::new(), Onsets::NONE);
+    world.agreed(Verb::Stop, None).is(1, State::Stopped);
+    assert_eq!([0, 86_400_000].map(|now_ms| look(&world, &mut onsets, now_ms)), ["ok", "ok"]);
+}
+
+#[test]
+fn a_reason_counts_until_it_is_gone_and_then_has_its_grace_time_again() {
+    let (mut world, mut onsets) = (World::new(), Onsets::NONE);
+    let mut after = |edit: Edit, now_ms| look(edit(&mut world), &mut onsets, now_ms);
+    after(|w| off(w, 4), 0);
+    // A node that boots would be pending, if it had not failed before.
+    let joins: Edit = |w| {
+        let node = &mut w.status.nodes[3];
+        (node.member, node.alive, node.incarnation, node.flags) = (true, true, Incarnation(8), NodeFlags::DATA_OK);
+        w
+    };
+    assert_eq!(after(joins, 1000), "degraded: my-vm4 is offline");
+    assert_eq!(after(|w| w.and(|w| w.status.nodes[3].flags = w.status.nodes[0].flags), 2000), "ok");
+    assert_eq!(after(|w| off(w, 3), 700_000), "ok, unless this lasts: my-vm3 is offline");
+}
+
+#[test]
+fn the_line_begins_with_the_gravest_reasons_and_counts_the_rest() {
+    let (mut world, mut onsets) = (World::new(), Onsets::NONE);
+    lacks(off(&mut world, 4), NodeFlags::DATA_OK | NodeFlags::QDISK_OK)
+        .and(|w| w.status.nodes[1].returned_keys = set(&[4]));
+    look(&world, &mut onsets, 0);
+    let want =
+        "critical: a fenced node may have written; my-vm4 is offline; a data disk does not work on my-vm5; and 1 more";
+    assert_eq!(look(&world, &mut onsets, 5000), want);
+}
+
+#[test]
+fn the_tests_of_the_alerts_use_series_that_the_agent_has() {
+    let mut metrics = String::new();
+    World::new().with_snapshot(|snapshot| answer::answer("metrics", snapshot, &mut metrics)).unwrap();
+    let tests = fs::read_to_string("tests/data/tables/alerts.yml").unwrap();
+    let ours: Vec<_> =
+        tests.split("series: 'quorate_").skip(1).filter_map(|rest| rest.split_once(",instance")).collect();
+    assert!(!ours.is_empty() && ours.iter().all(|(series, _)| metrics.contains(&format!("\nquorate_{series}}} "))));
+}
+
+#[test]
+fn hook_gauge_and_check_tell_a_death_and_not_a_leave() {
+    let mut lab = Lab::new("health", 3, tolerate_stalls);
+    let told = lab.dir.join("told");
+    let script = format!("/bin/sh\0-c\0[ $QUORATE_SELF != my-vm1 ] || echo $QUORATE_TEXT >>{}", told.display());
+    let hook = Hook { on: Kinds::NONE.with(Kind::Health), command: script[..].try_into().unwrap(), timeout_ms: 60_000 };
+    lab.cluster.hooks.push(hook).unwrap();
+    lab.write_config("config", &lab.cluster);
+    let check = |node| {
+        let (code, line, _) = lab.quorate(node, &["check"]);
+        (code, line)
+    };
+    let wait_check = |code, want: &str| {
+        wait_for(want, || Some(check(1)).filter(|it| it.0 == Some(code) && it.1.starts_with(want)).ok_or(check(1)));
+        assert!(lab.quorate(1, &["metrics"]).1.contains(&format!("\nquorate_health {code}\n")));
+    };
+    let mut agents = lab.start_all();
+    wait_check(0, "QUORATE OK - all nodes are online, 2 may fail | members=3 may_fail=2 votes=5;;;0;5\n");
+
+    wait_until("node 3 leaves", || lab.quorate(3, &["leave", "--yes"]).0 == Some(0));
+    agents[2].wait_end();
+    wait_check(0, "QUORATE OK - unless this lasts: my-vm3 is offline | members=2");
+    assert_eq!(check(3), (Some(0), "QUORATE OK - this node left the cluster 0 min ago\n".into()));
+    agents[2] = lab.start(3);
+    wait_check(0, "QUORATE OK - all nodes");
+    assert!(!told.exists());
+
+    drop(agents.pop());
+    assert_eq!(check(3).0, Some(2), "an agent that has died");
+    wait_check(1, "QUORATE WARNING - my-vm3 is offline | ");
+    let _third = lab.start(3);
+    let lines = || fs::read_to_string(&told).unwrap_or_default();
+    wait_for("the hook", || (lines() == "degraded: my-vm3 is offline\nok\n").then_some(()).ok_or(lines()));
+
+    assert_eq!(lab.quorate(1, &["system", "upgraded"]).0, Some(0));
+    let reply: Reply = Client::new(Some(&lab.socket(1))).query("installed 9.9.9").unwrap();
+    assert_eq!(reply.state, Progress::Waiting);
+    wait_check(
+        0,
+        "QUORATE OK - unless this lasts: this node runs quorate 0.1.0 until its next boot; 9.9.9 is installed",
+    );
+    assert_eq!(lab.quorate(1, &["check", "--mistake"]).0, Some(3));
+}
