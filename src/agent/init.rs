@@ -20,7 +20,7 @@ use crate::api::{Exit, socket};
 use crate::base::NodeId;
 use crate::config::{Cluster, Node, blob};
 use crate::drv::net::rtnetlink;
-use crate::drv::os::{boot, clock, lock_file, process, program, reset};
+use crate::drv::os::{boot, clock, lock_file, process, program, pstore, reset};
 use crate::drv::sys;
 use crate::ui::options::{AgentCommand, SelfFenceWay};
 
@@ -170,6 +170,7 @@ fn daemon(options: &AgentCommand) -> CannotStart {
         } else {
             which_node(&cluster, options.node, &Cards::read().map_err(CannotStart::Runtime)?)?.id
         };
+        let last_words = if options.emulate.is_none() { pstore::last_words(cluster.id, false) } else { None };
         // Blocks until the kernel's random number generator is seeded, before the watchdog is armed.
         clock::random_u64();
         match cluster.fencing.watchdog.filter(|_| options.emulate.is_some()) {
@@ -186,6 +187,7 @@ fn daemon(options: &AgentCommand) -> CannotStart {
             // With --early the running system mounts file systems and starts services itself.
             workload: !options.no_workload && !options.early,
             socket: socket::path(&options.socket),
+            last_words,
         };
         write_pid(options.pid_file.as_deref())?;
         let name = node_name(&setup.cluster, node);
@@ -250,8 +252,8 @@ pub fn first_process() -> ! {
     harden();
     loop {
         let started = configure(&mut consoles).and_then(|(cluster, node)| {
-            let setup =
-                Setup { cluster, node, boot_id, emulate: None, workload: true, socket: socket::path(socket::NAME) };
+            let (socket, last_words) = (socket::path(socket::NAME), pstore::last_words(cluster.id, true));
+            let setup = Setup { cluster, node, boot_id, emulate: None, workload: true, socket, last_words };
             watchdog::suit(&setup.cluster).map_err(CannotStart::Watchdog)?;
             consoles.rename(node_name(&setup.cluster, setup.node));
             Agent::start(setup, std::mem::replace(&mut consoles, Consoles::none())).map_err(CannotStart::Runtime)

@@ -1,5 +1,7 @@
 //! Executes the core's actions. All I/O that the core requests happens here.
 
+use std::fmt;
+
 use heapless::Deque;
 
 use super::dlm::lockspaces::Lockspaces;
@@ -8,13 +10,13 @@ use super::storage::disks::{PrJob, PrThread, QdiskJob, QdiskThread, QdiskWork};
 use super::workload::Workload;
 use super::workload::gate;
 use crate::base::limits::DATA_DISKS_MAX;
-use crate::base::{Incarnation, NodeSet, ViewId};
-use crate::cluster::event::SelfFence;
+use crate::base::{Incarnation, NodeFailure, NodeSet, Text, ViewId};
 use crate::cluster::event::{Action, Op, Repair};
 use crate::config::Cluster;
 use crate::disk::{DiskError, Image, Slot};
 use crate::drv::os::{clock, reset};
 use crate::ui::messages::ResetReason;
+use crate::wire::Message;
 
 /// At most one operation per disk is in flight. So a turn cannot refuse more operations than one step emits for all
 /// disks.
@@ -119,14 +121,22 @@ impl Machine {
                 }
             }
             Action::OpenGate { view } => self.open_gate(*view, step_ms),
-            Action::SelfFence(why @ (SelfFence::Evicted(_) | SelfFence::Excluded(_) | SelfFence::KeyGone { .. })) => {
-                reset::self_fence(format_args!("{}. Resetting now; it will rejoin", ResetReason(*why, cluster)))
-            }
-            Action::SelfFence(why) => reset::self_fence(format_args!("{}", ResetReason(*why, cluster))),
+            Action::SelfFence(why) => self.self_fence(format_args!("{}", ResetReason(*why, cluster))),
             // `Resources::submit` takes it.
             Action::Resource { .. } => {}
             Action::Left(_) => self.has_left = true,
         }
+    }
+
+    /// Tells the peers why, and resets the machine. The sockets do not block, so that takes microseconds.
+    pub fn self_fence(&mut self, reason: fmt::Arguments<'_>) -> ! {
+        let (node, incarnation, cause) = (self.peers.me(), self.incarnation, Text::written(reason));
+        // Without an incarnation this machine may be a copy, and has no say about the node.
+        if incarnation != Incarnation::NONE {
+            let words = NodeFailure::of_reset(node, incarnation, clock::wall_clock_s(), cause);
+            self.peers.send(self.nodes.without(NodeSet::of(node)), incarnation, &Message::NodeFailure(words));
+        }
+        reset::self_fence(reason)
     }
 
     /// Checks the clock again, because the machine may have been paused since the step.

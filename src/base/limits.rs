@@ -44,6 +44,8 @@ pub const SERVICES_BYTES_MAX: usize = 28 * 1024;
 pub const OUTPUT_LINE_BYTES_MAX: usize = 96;
 /// Bytes of a line that an operation on a resource adds to the event log.
 pub const RESOURCE_LINE_BYTES_MAX: usize = 140;
+/// Bytes of the cause in the record of a node's failure.
+pub const CAUSE_BYTES_MAX: usize = 200;
 /// Lines kept of the output of one program run.
 pub const OUTPUT_LINES_MAX: usize = 4;
 /// Hooks: programs that are notified of events. Each runs in its own thread.

@@ -9,7 +9,7 @@ use crate::base::directives::ServiceRequest;
 use crate::base::limits::RESOURCE_LINE_BYTES_MAX;
 use crate::base::lockspace::{LockspaceError, LockspaceName};
 use crate::base::trace::Ring;
-use crate::base::{ConfigStamp, Durations, NodeId, NodeSet, ServiceId, Text, Version};
+use crate::base::{ConfigStamp, Durations, NodeFailure, NodeId, NodeSet, ServiceId, Text, Version};
 use crate::cluster::plocks::Plocks;
 use crate::cluster::requests::{Departure, DepartureReason};
 use crate::cluster::services::{Overview, ServiceRefused};
@@ -64,6 +64,10 @@ pub struct AgentInfo<'a> {
     pub request_pending: bool,
     /// Recent evictions, oldest first.
     pub departures: &'a [Departure],
+    /// The last failure of each node, as far as any node remembers it.
+    pub failures: &'a [NodeFailure],
+    /// The version that each node was last heard to run.
+    pub versions: &'a [(NodeId, Version)],
     /// Peers that last used the previous cluster key.
     pub old_key: NodeSet,
     /// Nodes whose frames are refused for a reason that an admin has to remove.
@@ -372,6 +376,11 @@ impl<'a> Snapshot<'a> {
         let timing = &self.agent.cluster.timing;
         let noticeable_ms = timing.echo_lag_ms().max(MAX_PAUSE_MS.into()).min(timing.silence_ms());
         node.seen_ms_ago.filter(|ms| *ms > noticeable_ms && node.member && node.alive && node.id != self.status.node)
+    }
+
+    /// The version of a node's agent, if it is seen and has told it.
+    pub fn version(&self, node: &NodeStatus) -> Option<Version> {
+        self.agent.versions.iter().find(|(id, _)| *id == node.id && self.is_seen(node)).map(|(_, version)| *version)
     }
 
     /// The mismatch that keeps this node from hearing a peer.

@@ -6,8 +6,8 @@ use crate::base::directives::ServiceRequest;
 use crate::base::limits::{BLOB_BYTES_MAX, PAGE_LOCKSPACES_MAX, SERVICES_MAX};
 use crate::base::service::{Plan, ServiceId, ServiceReport, State};
 use crate::base::{
-    Change, ConfigStamp, Incarnation, JoinGeneration, JoinGenerations, LockspaceName, NodeId, NodeSet, Nonce,
-    PLOCK_ITEMS, Phase, PlockAnswer, PlockItem, Proposal, Term, View, ViewId, serde_array,
+    Change, ConfigStamp, Incarnation, JoinGeneration, JoinGenerations, LockspaceName, NodeFailure, NodeId, NodeSet,
+    Nonce, PLOCK_ITEMS, Phase, PlockAnswer, PlockItem, Proposal, Term, Version, View, ViewId, serde_array,
 };
 use crate::disk::NodeFlags;
 
@@ -175,6 +175,15 @@ pub enum Message {
         /// The sender may be paused at any time until this many ms from now.
         pause_ms: u32,
     },
+    /// What people may want to know of the sender. Sent when it changes, and repeated.
+    About {
+        /// The version of its agent.
+        version: Version,
+        /// CRC-32C of its records of failures, as they are encoded here, in the order of their nodes.
+        failures: u32,
+    },
+    /// The sender's last words, or a record that the receiver may lack.
+    NodeFailure(NodeFailure),
 }
 
 /// A member's report on all services. The coordinator's report also publishes its plan.

@@ -122,6 +122,8 @@ impl fmt::Display for Message {
             Message::Services(report) => {
                 write!(f, "services {} under {}, plan {}", report.version, report.view, report.plan.number)
             }
+            Message::About { version, failures } => write!(f, "about: version {version}, failures {failures:08x}"),
+            Message::NodeFailure(failure) => write!(f, "failure of {} in {}", failure.node, failure.incarnation),
             Message::Removed { config } => write!(f, "removed by {config}"),
             Message::PlockAnswers { term, batch, answers, received_batch, .. } => {
                 let count = answers.iter().flatten().count();

@@ -105,6 +105,11 @@ impl Peers {
         self.verifier.keys_mut().expect(next.map(|next| Key::new(&next.key)));
     }
 
+    /// This node.
+    pub fn me(&self) -> NodeId {
+        self.me
+    }
+
     /// The keys by peer.
     pub fn keys(&self) -> &Keys {
         self.verifier.keys()

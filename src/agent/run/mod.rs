@@ -24,6 +24,7 @@ use super::host::sleep::Sleeper;
 use super::host::system::Host;
 use super::host::{early, memory, watchdog};
 use super::machine::{Machine, Refused, STALE};
+use super::net::gossip::Gossip;
 use super::net::mismatches::Mismatches;
 use super::net::peers::Peers;
 use super::net::uplink::UplinkTests;
@@ -41,7 +42,7 @@ use super::workload::leaving::Leaving;
 use crate::api::absence;
 use crate::base::limits::DATA_DISKS_MAX;
 use crate::base::trace::Ring;
-use crate::base::{Incarnation, LockspaceError, NodeId, Nonce, Version};
+use crate::base::{Incarnation, LockspaceError, NodeFailure, NodeId, Nonce, PrKey, Version};
 use crate::cluster::event::{Action, Actions, Boot, Event, Score, System};
 use crate::cluster::plocks::Plocks;
 use crate::cluster::trace::Trace;
@@ -60,6 +61,8 @@ use crate::ui::request::Request;
 use crate::ui::{AgentEvent, Pace};
 use crate::wire::{Message, Opened};
 
+/// The version of this binary.
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Delay before output is retried on a console that did not accept all of it.
 const CONSOLE_RETRY_MS: u64 = 20;
 /// Interval between log lines that say why the gate is closed.
@@ -87,6 +90,8 @@ pub struct Setup {
     pub workload: bool,
     /// Path of the agent's socket.
     pub socket: PathBuf,
+    /// What this machine has saved at its last reset.
+    pub last_words: Option<NodeFailure>,
 }
 
 /// A running agent.
@@ -109,8 +114,9 @@ pub struct Agent {
     system: System,
     event_log: Box<EventLog>,
     hooks: Hooks,
+    gossip: Box<Gossip>,
     onsets: Onsets,
-    /// When to next look at the health.
+    /// When to next look at the health, and to gossip.
     health_ms: u64,
     /// The version that a command has said to be installed.
     installed: Option<Version>,
@@ -155,7 +161,7 @@ pub struct Agent {
 impl Agent {
     /// Binds the sockets, starts the threads, and allocates all memory that the agent will ever need.
     pub fn start(setup: Setup, mut consoles: Consoles) -> io::Result<Agent> {
-        let Setup { cluster, node, boot_id, emulate, workload, socket } = setup;
+        let Setup { cluster, node, boot_id, emulate, workload, socket, last_words } = setup;
         zone::follow()?;
         let nonce = Nonce(clock::random_u64());
         let peers = Peers::bind(&cluster, node, nonce).map_err(|error| io::Error::other(error.to_string()))?;
@@ -208,6 +214,8 @@ impl Agent {
             has_left: false,
             turn_ms_max: u64::from(cluster.timing.heartbeat_ms),
         };
+        let mut gossip = Box::new(Gossip::new(node, Version::written(VERSION)));
+        last_words.into_iter().for_each(|words| gossip.learn(words));
         let mut plocks = Box::new(Plocks::new(node));
         plocks.client.closes_interrupt = !plock::kernel_cancels();
         let mut agent = Agent {
@@ -226,6 +234,7 @@ impl Agent {
             system: System::Booting,
             event_log: Box::new(EventLog::new()),
             hooks,
+            gossip,
             onsets: Onsets::NONE,
             health_ms: now_ms,
             installed: None,
@@ -390,6 +399,10 @@ impl Agent {
         self.follow_config();
         self.resources.follow(self.node.supervised(), &self.cluster);
         self.machine.incarnation = self.node.announced_incarnation();
+        // With fencing by watchdog, other nodes rely on the time of a reset, so no firmware may delay it.
+        if self.machine.incarnation != Incarnation::NONE && self.cluster.fencing.watchdog.is_none() {
+            reset::keep_last_words(PrKey::new(self.cluster.id, self.node.id(), self.machine.incarnation));
+        }
         self.event_log.take_over(&self.log, self.node.departures(), step_ms);
         for action in self.actions.iter() {
             self.machine.apply(step_ms, action, &self.cluster);
@@ -425,7 +438,7 @@ impl Agent {
             self.event_log.note(now_ms, Note::Resets { score });
             self.serve(now_ms);
             let min = self.cluster.qdisk.as_ref().map_or(0, |qdisk| qdisk.min_score);
-            reset::self_fence(format_args!(
+            self.machine.self_fence(format_args!(
                 "the heuristics score is {score}, min_score is {min}, and reboot_on_low_score is set"
             ));
         }
@@ -457,6 +470,8 @@ impl Agent {
                         Message::PlockRequests { .. } | Message::PlockAnswers { .. } => {
                             self.plock_frame((from, incarnation), &message);
                         }
+                        Message::About { version, failures } => self.gossip.hear(from, *version, *failures),
+                        Message::NodeFailure(failure) => self.gossip.learn(*failure),
                         message => self.step(Event::Frame { from, incarnation, nonce, message }),
                     },
                 }

@@ -133,7 +133,7 @@ impl Agent {
                     log::error!("config apply {} ignored: another file is still being read", file.as_str());
                 }
             }
-            Request::Reset => reset::self_fence(format_args!("requested by an operator")),
+            Request::Reset => self.machine.self_fence(format_args!("requested by an operator")),
         }
     }
 }

@@ -2,21 +2,23 @@
 
 use std::cell::Cell;
 
-use super::{Agent, GATE_LINE_MS, HEALTH_MS};
+use super::{Agent, GATE_LINE_MS, HEALTH_MS, VERSION};
 use crate::agent::config::refusal::because;
 use crate::agent::dlm::lockspace_info;
 use crate::agent::host::memory;
 use crate::agent::host::system::Host;
+use crate::agent::machine::Machine;
 use crate::agent::net::peers::Peers;
 use crate::agent::operator::logger;
 use crate::agent::workload::leaving::Leaving;
 use crate::api::State;
-use crate::base::Version;
+use crate::base::{Account, NodeFailure, NodeSet, Text, Version};
+use crate::cluster::requests::{DEPARTURES_MAX, Departure, DepartureReason};
 use crate::drv::os::process;
 use crate::heuristics::Tracker;
 use crate::ui::date::WallClock;
 use crate::ui::level::Level;
-use crate::ui::messages::gate_line;
+use crate::ui::messages::{WithNames, gate_line};
 use crate::ui::query::{Query, SocketQuery};
 use crate::ui::refusal::refusal;
 use crate::ui::render::sentence;
@@ -24,8 +26,6 @@ use crate::ui::request::Request;
 use crate::ui::services::requests;
 use crate::ui::{AgentEvent, AgentInfo, Counter, Memory, ServiceInfo, Snapshot, answer, reply};
 use crate::wire::Refusal;
-
-const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 impl Agent {
     /// Serves consoles, clients and hooks. The snapshot is only created when needed.
@@ -48,6 +48,7 @@ impl Agent {
             probes,
             event_log,
             hooks,
+            gossip,
             cluster,
             configs,
             consoles,
@@ -97,6 +98,8 @@ impl Agent {
                 leaving: leaving.info(),
                 request_pending: request_pending || accepted.get().is_some(),
                 departures: node.departures(),
+                failures: gossip.failures(),
+                versions: gossip.versions(),
                 old_key: node.settings().nodes.iter().filter(|peer| machine.peers.keys().is_behind(*peer)).collect(),
                 mismatches,
                 paths,
@@ -107,9 +110,11 @@ impl Agent {
             };
             use_snapshot(&Snapshot { status: &status, agent: &agent, traces: event_log.ring() });
         };
+        let mut news = None;
         if events_due || gate_line_due || health_due {
             with_snapshot(&mut |snapshot| {
                 onsets = onsets.after(snapshot);
+                news = health_due.then(|| News::of(snapshot));
                 for entry in snapshot.traces.since(events_reported) {
                     logger::event(Level::of(&entry.what), sentence(snapshot, entry));
                     hooks.on_event(snapshot, entry);
@@ -203,12 +208,53 @@ impl Agent {
         if onsets.lasting() != lasting && !matches!(self.leaving, Leaving::Asking { .. } | Leaving::Gone) {
             self.event_log.record(now_ms, AgentEvent::Health(onsets.lasting()));
         }
+        if let Some(news) = news {
+            self.spread(now_ms, &news);
+        }
         if let Some(settings) = applied {
             self.apply(&settings);
         }
         if let Some((request, node)) = accepted.get() {
             self.carry_out(now_ms, request, node);
         }
+    }
+
+    fn spread(&mut self, now_ms: u64, news: &News) {
+        news.accounts.iter().for_each(|account| self.gossip.learn(*account));
+        let Machine { peers, incarnation, .. } = &mut *self.machine;
+        if self.leaving != Leaving::Gone {
+            self.gossip.turn(now_ms, news.peers, &mut |to, message| peers.send(to, *incarnation, message));
+        }
+    }
+}
+
+/// What the gossip takes from a snapshot.
+struct News {
+    /// The peers that are heard.
+    peers: NodeSet,
+    /// This node's accounts of the evictions of which it has no record yet.
+    accounts: heapless::Vec<NodeFailure, DEPARTURES_MAX>,
+}
+
+impl News {
+    fn of(snapshot: &Snapshot<'_>) -> News {
+        let (status, agent) = (snapshot.status, snapshot.agent);
+        let is_known = |gone: &Departure| {
+            let mut known = agent.failures.iter().filter(|known| known.node == gone.node);
+            known.any(|known| (known.incarnation, known.eviction.is_some()) >= (gone.incarnation, true))
+        };
+        let evicted = agent.departures.iter().filter(|gone| gone.reason != DepartureReason::Left && !is_known(gone));
+        let account = |gone: &Departure| NodeFailure {
+            node: gone.node,
+            incarnation: gone.incarnation,
+            last_words: None,
+            eviction: Some(Account {
+                time_s: agent.clock.unix_ms(gone.since_ms).map_or(0, |unix_ms| (unix_ms / 1000) as u32),
+                cause: Text::written(WithNames(snapshot, gone.reason)),
+            }),
+        };
+        let peers = status.nodes.iter().filter(|node| node.alive && node.id != status.node);
+        News { peers: peers.map(|node| node.id).collect(), accounts: evicted.map(account).collect() }
     }
 }
 

@@ -92,6 +92,7 @@ impl Node {
             // Handled by the agent, which gives the first two to `cluster::plocks`.
             Message::PlockRequests { .. } | Message::PlockAnswers { .. } => {}
             Message::ConfigAsk { .. } | Message::ConfigChunk { .. } => {}
+            Message::About { .. } | Message::NodeFailure(_) => {}
         }
     }
 

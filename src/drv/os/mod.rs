@@ -6,6 +6,7 @@ pub(crate) mod kmsg;
 pub(crate) mod lock_file;
 pub mod process;
 pub mod program;
+pub(crate) mod pstore;
 pub(crate) mod reset;
 pub(crate) mod root;
 pub(crate) mod serial;

@@ -3,18 +3,23 @@
 //! The steps are, each as a fallback for the previous one: shorten the watchdog timeout (the main loop no longer feeds
 //! it), write the reason to the kernel log, write `b` to sysrq-trigger through a descriptor opened in advance, and call
 //! reboot(2). If this thread gets stuck, a helper thread calls reboot(2) too.
+//!
+//! On its way the kernel may save the end of its log in pstore. That is given as long as the helper thread waits.
 
 use std::fmt;
 use std::fs::{File, OpenOptions};
 use std::io::Write;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::os::unix::fs::FileExt;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use rustix::system::{RebootCommand, reboot};
 
-use super::process;
 use super::watchdog::Watchdog;
+use super::{clock, process, pstore};
+use crate::base::limits::CAUSE_BYTES_MAX;
+use crate::base::{PrKey, Text};
 
 /// The effect of a self-fence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,6 +32,8 @@ pub enum Way {
 
 /// Maximum length in bytes of the reason in the kernel log.
 const REASON_BYTES_MAX: usize = 240;
+/// Makes the kernel dump its log at any reboot, and not only after an oops (kernel/printk/printk.c kmsg_dump).
+const ALWAYS_DUMP: &str = "/sys/module/printk/parameters/always_kmsg_dump";
 /// After this time the helper thread assumes that the calling thread is stuck.
 const HELPER_TIMEOUT: Duration = Duration::from_millis(500);
 /// The helper thread only waits and makes one system call.
@@ -37,12 +44,23 @@ struct ResetHandles {
     sysrq: Option<File>,
     /// Where the reason is written: the kernel log, or standard error if the process represents a machine.
     kernel_log: Option<File>,
+    always_dump: Option<File>,
     watchdog: Mutex<Option<Watchdog>>,
     called: AtomicBool,
     bell: (Mutex<bool>, Condvar),
 }
 
+impl ResetHandles {
+    fn set_always_dump(&self, value: &[u8]) {
+        if let Some(file) = &self.always_dump {
+            let _ = file.write_at(value, 0);
+        }
+    }
+}
+
 static RESET_HANDLES: OnceLock<ResetHandles> = OnceLock::new();
+/// The reservation key that last words in pstore are signed with; 0 if none are to be saved.
+static SIGNATURE: AtomicU64 = AtomicU64::new(0);
 
 /// Opens everything that a reset needs. Call this once, at start.
 pub fn prepare(way: Way) -> std::io::Result<()> {
@@ -53,6 +71,7 @@ pub fn prepare(way: Way) -> std::io::Result<()> {
         sysrq: if machine { open("/proc/sysrq-trigger") } else { None },
         // Non-blocking, so that an unread pipe cannot prevent the process from ending.
         kernel_log: if machine { open("/dev/kmsg") } else { process::standard_error().ok().map(File::from) },
+        always_dump: if machine { open(ALWAYS_DUMP) } else { None },
         watchdog: Mutex::new(None),
         called: AtomicBool::new(false),
         bell: (Mutex::new(false), Condvar::new()),
@@ -61,6 +80,11 @@ pub fn prepare(way: Way) -> std::io::Result<()> {
         std::thread::Builder::new().name("reset".into()).stack_size(HELPER_STACK_BYTES).spawn(helper)?;
     }
     Ok(())
+}
+
+/// From now on a reset saves its reason and the end of the kernel's log in pstore, if the machine has that.
+pub fn keep_last_words(key: PrKey) {
+    SIGNATURE.store(key.0, Ordering::Relaxed);
 }
 
 /// Takes over the watchdog, which is then fed through `feed_watchdog`.
@@ -150,6 +174,14 @@ fn end(other_code: Option<i32>, reason: fmt::Arguments<'_>) -> ! {
     }
     if let Some(mut log) = handles.kernel_log.as_ref() {
         let _ = log.write_all(text.as_bytes());
+        if let key @ 1.. = SIGNATURE.load(Ordering::Relaxed) {
+            let mut record = heapless::String::<{ CAUSE_BYTES_MAX + 64 }>::new();
+            let words = pstore::record(PrKey(key), clock::wall_clock_s(), Text::<CAUSE_BYTES_MAX>::written(reason));
+            let _ = fmt::write(&mut record, format_args!("{words}"));
+            let _ = log.write_all(record.as_bytes());
+            // Only now, so that the ordinary reboots of the machine leave no dumps.
+            handles.set_always_dump(b"Y");
+        }
     }
     if let Some(mut sysrq) = handles.sysrq.as_ref() {
         let _ = sysrq.write_all(b"b");
@@ -167,5 +199,7 @@ fn helper() {
     }
     drop(rung);
     std::thread::sleep(HELPER_TIMEOUT);
+    // The dump may be what hangs.
+    handles.set_always_dump(b"N");
     let _ = reboot(RebootCommand::Restart);
 }

@@ -1,12 +1,14 @@
-//! `fences`: recent evictions, with their reason and view, and how long fencing took.
+//! `fences`: recent evictions, with their reason and view, and how long fencing took; and the last
+//! failure of each node.
 
 use core::fmt::{self, Display, Write};
 
+use super::super::date::Date;
 use super::super::json::Json;
 use super::super::messages::{Age, Now, TIME_COLUMNS, When, WithNames};
 use super::super::snapshot::Snapshot;
 use super::super::wrap::Wrap;
-use crate::base::NodeSet;
+use crate::base::{Account, NodeFailure, NodeSet};
 use crate::cluster::requests::{Departure, DepartureReason};
 
 impl Display for WithNames<'_, DepartureReason> {
@@ -18,6 +20,42 @@ impl Display for WithNames<'_, DepartureReason> {
             DepartureReason::Rebooted => f.write_str("had rebooted"),
         }
     }
+}
+
+/// ` at 2026-11-22 22:33:36: lost contact.`
+impl<const N: usize> Display for WithNames<'_, Account<N>> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let WithNames(snapshot, Account { time_s, cause }) = self;
+        let local_s = u64::from(*time_s).saturating_add_signed(snapshot.agent.clock.offset_s.into());
+        if *time_s > 0 { write!(f, " at {}: {cause}.", Date::of(local_s)) } else { write!(f, ": {cause}.") }
+    }
+}
+
+fn write_failure(snapshot: &Snapshot<'_>, failure: &NodeFailure, out: &mut Wrap<'_>) -> fmt::Result {
+    write!(out, "Last failure: {}", WithNames(snapshot, NodeSet::of(failure.node)))?;
+    match failure.last_words {
+        Some(words) => write!(out, " reset itself{}", WithNames(snapshot, words))?,
+        None => out.write_str(" left no last words.")?,
+    }
+    failure
+        .eviction
+        .iter()
+        .try_for_each(|eviction| write!(out, " It was evicted{}", WithNames(snapshot, *eviction)))?;
+    writeln!(out)
+}
+
+fn account_json<const N: usize>(key: &str, account: Option<Account<N>>, json: &mut Json<'_>) -> fmt::Result {
+    let Some(Account { time_s, cause }) = account else { return json.null(key) };
+    json.object(key, |json| {
+        json.maybe_number("time_ms", (time_s > 0).then_some(1000 * u64::from(time_s)))?;
+        json.text("cause", cause)
+    })
+}
+
+/// The line in `status`, if any node has failed.
+pub(super) fn status_line(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
+    let last = snapshot.agent.failures.iter().max_by_key(|failure| failure.time_s());
+    last.map_or(Ok(()), |failure| write_failure(snapshot, failure, out))
 }
 
 /// How long fencing took, or has taken so far.
@@ -44,13 +82,31 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
         writeln!(out, "{when} {node}: {reason}; {took}, view {} by {by}", view.number())?;
     }
     if snapshot.agent.departures.is_empty() {
-        return writeln!(out, "No evictions known since this agent started.");
+        writeln!(out, "No evictions known since this agent started.")?;
+    }
+    out.indent(4);
+    for failure in snapshot.agent.failures {
+        write_failure(snapshot, failure, out)?;
+    }
+    if snapshot.agent.departures.is_empty() && snapshot.agent.failures.is_empty() {
+        return Ok(());
     }
     writeln!(out, "Time now: {}", Now(snapshot))
 }
 
 pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
     let now_ms = snapshot.agent.now_ms;
+    json.list("last_failures", |list| {
+        snapshot.agent.failures.iter().try_for_each(|failure| {
+            list.object("", |row| {
+                row.number("node", failure.node.get())?;
+                row.number("incarnation", failure.incarnation.0)?;
+                row.text("name", WithNames(snapshot, NodeSet::of(failure.node)))?;
+                account_json("last_words", failure.last_words, row)?;
+                account_json("eviction", failure.eviction, row)
+            })
+        })
+    })?;
     json.list("fences", |list| {
         snapshot.agent.departures.iter().try_for_each(|departure| {
             list.object("", |row| {

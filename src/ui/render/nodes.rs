@@ -6,6 +6,7 @@ use super::super::json::Json;
 use super::super::messages::{Age, MaybeAge, WithNames};
 use super::super::snapshot::{Mismatch, Snapshot};
 use super::super::wrap::Wrap;
+use crate::base::NodeSet;
 use crate::cluster::status::NodeStatus;
 use crate::cluster::status::Tolerance;
 use crate::disk::NodeFlags;
@@ -113,6 +114,21 @@ pub(super) fn nearest_miss(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::
     writeln!(out, "Longest silence in the last hour: {name}, {silence} (its limit is now {limit})")
 }
 
+/// Writes which nodes run which version, unless all run the same.
+pub(super) fn versions(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
+    let all = || snapshot.status.nodes.iter().filter_map(|node| Some((node.id, snapshot.version(node)?)));
+    if all().map(|(_, version)| version).min() == all().map(|(_, version)| version).max() {
+        return Ok(());
+    }
+    let mut told = NodeSet::EMPTY;
+    while let Some((_, version)) = all().find(|(node, _)| !told.contains(*node)) {
+        let alike: NodeSet = all().filter(|(_, other)| *other == version).map(|(node, _)| node).collect();
+        write!(out, "{} {version} on {}", if told.is_empty() { "Versions:" } else { ";" }, WithNames(snapshot, alike))?;
+        told = told.union(alike);
+    }
+    writeln!(out)
+}
+
 /// Nodes that get a line of their own for a pause.
 const NAMED_MAX: usize = 4;
 
@@ -172,6 +188,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                 row.flag("alive", node.alive)?;
                 row.flag("victim", node.victim)?;
                 row.number("incarnation", node.incarnation.0)?;
+                row.maybe_text("version", snapshot.version(node))?;
                 row.number("score", node.score)?;
                 row.list("flags", |list| node.flags.iter_names().try_for_each(|(name, _)| list.text("", Lower(name))))?;
                 row.maybe_number("seen_ms_ago", node.seen_ms_ago)?;

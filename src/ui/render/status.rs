@@ -42,6 +42,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     }
     super::mounts::text(snapshot, out)?;
     super::services::status_line(snapshot, out)?;
+    super::fences::status_line(snapshot, out)?;
     details(snapshot, out)?;
     warnings(snapshot, |warning| writeln!(out, "Warning: {warning}"))?;
     writeln!(out, "Time now: {}; the agent has run for {}", Now(snapshot), Age(agent.uptime_ms))
@@ -55,6 +56,7 @@ fn details(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
         write!(out, ", {}", address.ip)?;
     }
     writeln!(out, ", quorate {}", snapshot.agent.version)?;
+    super::nodes::versions(snapshot, out)?;
     match &status.view {
         Some((view, how_far)) => writeln!(out, "View: {}, {}", view.id.number(), super::view::progress(*how_far))?,
         None => writeln!(out, "View: none yet")?,

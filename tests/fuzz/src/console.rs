@@ -64,6 +64,8 @@ pub fn with_snapshot<T>(
         },
         leaving: None,
         departures: node.departures(),
+        failures: &[],
+        versions: &[],
         request_pending: false,
         paths: &[],
         old_key: quorate::base::NodeSet::EMPTY,

@@ -7,8 +7,8 @@ use quorate::base::service::{
     Failure, Fault, Finding, Obstacle, OnStuck, Operation, Order, Plan, Record, ServiceReport, State,
 };
 use quorate::base::{
-    Change, ConfigStamp, Incarnation, JoinGeneration, JoinGenerations, LockspaceName, NodeSet, Nonce, PLOCK_ITEMS,
-    Phase, Plock, PlockAnswer, PlockItem, PlockRequest, PlockResult, Proposal,
+    Account, Change, ConfigStamp, Incarnation, JoinGeneration, JoinGenerations, LockspaceName, NodeFailure, NodeSet,
+    Nonce, PLOCK_ITEMS, Phase, Plock, PlockAnswer, PlockItem, PlockRequest, PlockResult, Proposal, Text,
 };
 use quorate::disk::NodeFlags;
 use quorate::wire::envelope::{HEAD_BYTES, TAG_BYTES};
@@ -125,6 +125,16 @@ fn every_message() -> Vec<(&'static str, Message)> {
         ),
         ("short-heartbeat", Message::ShortHeartbeat { number: 300, echo: 7 }),
         ("alive", Message::Alive { pause_ms: 30_000 }),
+        ("about", Message::About { version: Text::of(b"1.10.2-rc.1"), failures: 0x8765_4321 }),
+        (
+            "node-failure",
+            Message::NodeFailure(NodeFailure {
+                node: node(3),
+                incarnation: Incarnation(70),
+                last_words: Some(Account { time_s: 1_795_361_350, cause: Text::of(b"service web cannot be stopped") }),
+                eviction: Some(Account { time_s: 1_795_361_354, cause: Text::of(b"lost contact") }),
+            }),
+        ),
     ]
 }
 

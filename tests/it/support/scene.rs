@@ -357,6 +357,8 @@ pub fn with_plocks<T>(
         services: quorate::ui::ServiceInfo::NONE,
         leaving: None,
         departures: &departures,
+        failures: &[],
+        versions: &[],
         request_pending: false,
         paths: &[],
         old_key: quorate::base::NodeSet::EMPTY,

@@ -54,6 +54,7 @@ const IN_VMS: &[(&str, When, &str)] = &[
     ("vm::five-on-nvmet", Full, "five --target nvmet"),
     ("vm::same-lun", Full, "same-lun"),
     ("vm::watchdog", Full, "watchdog"),
+    ("vm::health", Full, "health"),
     ("vm::input", Full, "input"),
     ("vm::qdisk", Full, "qdisk"),
     ("vm::split", Full, "split --rounds 10"),

@@ -62,6 +62,8 @@ pub struct LabOptions {
     pub own_initiator: bool,
     /// Each node has a second card on its port of the switch.
     pub two_cards: bool,
+    /// Each node has an ACPI ERST, whose records survive a reset and not a loss of power.
+    pub pstore: bool,
 }
 
 impl Default for LabOptions {
@@ -81,6 +83,7 @@ impl Default for LabOptions {
             installed: None,
             own_initiator: false,
             two_cards: false,
+            pstore: false,
         }
     }
 }
@@ -283,6 +286,9 @@ impl Lab {
                     describe(&name, id, kernel, initrd, &[format!("quorate.node={chosen}")], &disks)
                 }
             };
+            if options.pstore {
+                vm.add(&["-object", "memory-backend-ram,id=erst,size=128k", "-device", "acpi-erst,memdev=erst"]);
+            }
             match options.two_cards {
                 true => vm.add_switched_pair(&board, id, &run),
                 false => vm.add_switched_nic(&board, id, &run),

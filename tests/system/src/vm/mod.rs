@@ -4,6 +4,7 @@ mod acceptance;
 mod check_disk;
 mod debian;
 mod gfs2;
+mod health;
 mod input;
 mod late_write;
 mod lio;
@@ -90,6 +91,12 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "power cuts of LIO after a fence",
         trials: || names(&lio::restart::TRIALS),
         run: lio::restart::run,
+    },
+    Scenario {
+        name: "health",
+        what: "what is told of faults of disks and quorum, and of the cause of a reset",
+        trials: || names(&health::TRIALS),
+        run: health::run,
     },
     Scenario { name: "watchdog", what: "fencing by the board's watchdog", trials: Vec::new, run: with_watchdog },
     Scenario {

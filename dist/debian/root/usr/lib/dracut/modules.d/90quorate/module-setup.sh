@@ -15,7 +15,7 @@ depends() {
 
 installkernel() {
     local module
-    hostonly='' instmods sd_mod dlm
+    hostonly='' instmods sd_mod dlm efi_pstore
     [[ ! -f $dracutsysrootdir/etc/quorate/modules ]] || while read -r module _ || [[ $module ]]; do
         [[ -z $module || $module == '#'* ]] || hostonly='' instmods "$module"
     done < "$dracutsysrootdir/etc/quorate/modules"

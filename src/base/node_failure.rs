@@ -1,0 +1,51 @@
+//! The record of a node's last failure, which outlives its agent.
+
+use serde::{Deserialize, Serialize};
+
+use super::limits::{CAUSE_BYTES_MAX, NAME_BYTES_MAX};
+use super::{Incarnation, NodeId, Text};
+
+/// When and why an incarnation has ended without leaving the cluster. It has one account at least.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct NodeFailure {
+    /// The node.
+    pub node: NodeId,
+    /// The incarnation that has ended.
+    pub incarnation: Incarnation,
+    /// Why the node has reset itself.
+    pub last_words: Option<Account<CAUSE_BYTES_MAX>>,
+    /// Why its peers have evicted it. That names one node at most.
+    pub eviction: Option<Account<{ 2 * NAME_BYTES_MAX }>>,
+}
+
+/// What one side tells of a failure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Account<const N: usize> {
+    /// Seconds since 1970 by the clock of the teller; 0 if that was not set.
+    pub time_s: u32,
+    /// The cause, for people.
+    pub cause: Text<N>,
+}
+
+impl NodeFailure {
+    /// The record of a node that resets itself.
+    pub fn of_reset(node: NodeId, incarnation: Incarnation, time_s: u32, cause: Text<CAUSE_BYTES_MAX>) -> NodeFailure {
+        NodeFailure { node, incarnation, last_words: Some(Account { time_s, cause }), eviction: None }
+    }
+
+    /// What two records about one node know of its latest failure. Neither their order nor a repetition matters, so
+    /// all nodes come to the same record.
+    #[must_use]
+    pub fn merged(self, other: NodeFailure) -> NodeFailure {
+        if self.incarnation != other.incarnation {
+            return if self.incarnation > other.incarnation { self } else { other };
+        }
+        let (last_words, eviction) = (self.last_words.max(other.last_words), self.eviction.max(other.eviction));
+        NodeFailure { last_words, eviction, ..self }
+    }
+
+    /// The time of the last words, or else of the eviction.
+    pub fn time_s(&self) -> u32 {
+        self.last_words.map(|words| words.time_s).or(self.eviction.map(|eviction| eviction.time_s)).unwrap_or(0)
+    }
+}
