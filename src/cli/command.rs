@@ -21,6 +21,7 @@ use super::disk::check_disk::CheckDiskCommand;
 use super::disk::pr::PrCommandLine;
 use super::disk::qdisk::QdiskCommand;
 use super::mount::{MountCommand, UmountCommand};
+use super::report::ReportCommand;
 use super::setup::SetupCommand;
 use super::system::SystemCommand;
 use crate::ui::options::AgentCommand;
@@ -42,6 +43,7 @@ pub enum Command {
     Agent(AgentCommand),
     Child(ChildCommand),
     Config(ConfigCommand),
+    Report(ReportCommand),
     Mount(MountCommand),
     Umount(UmountCommand),
     Console(ConsoleCommand),

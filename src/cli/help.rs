@@ -60,6 +60,7 @@ pub const CHAPTERS: [Chapter; 7] = [
             "mount",
             "umount",
             "wait",
+            "report",
         ],
     },
     Chapter {

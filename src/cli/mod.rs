@@ -22,6 +22,7 @@ pub mod disk;
 pub mod help;
 pub(crate) mod mount;
 pub(crate) mod remote;
+mod report;
 pub mod rhcs;
 pub mod setup;
 pub(crate) mod system;
@@ -133,6 +134,7 @@ fn run(agent: impl FnOnce(AgentCommand) -> ExitCode) -> ExitCode {
         Command::Child(command) => command.run().into(),
         Command::Config(command) => command.run().into(),
         Command::Setup(command) => command.run().into(),
+        Command::Report(command) => command.run().into(),
         Command::Mount(command) => command.run().into(),
         Command::Umount(command) => command.run().into(),
         Command::Console(command) => command.run().into(),

@@ -37,7 +37,9 @@ pub(super) fn sentence<'a>(first: &str, mut rest: impl Iterator<Item = &'a str>)
         ("votes", Some(number)) if number.parse::<u32>().is_ok() => Some(VOTES),
         ("expected", Some(_)) => Some(VOTES),
         ("gate", Some("open" | "close" | "shut")) => Some(GATE),
-        ("pr" | "setup" | "check" | "check-disk", _) | ("qdisk", Some("format" | "list" | "show")) => Some(SHELL),
+        ("pr" | "setup" | "report" | "check" | "check-disk", _) | ("qdisk", Some("format" | "list" | "show")) => {
+            Some(SHELL)
+        }
         ("mount" | "umount", Some(_)) => Some(LOCAL_SHELL),
         _ => None,
     }

@@ -8,7 +8,7 @@ use super::step::Plan;
 use super::survey::{self, Survey};
 use crate::cli::remote::{Machine, quote};
 use crate::cli::tasks;
-use crate::config::{Cluster, Node};
+use crate::config::Cluster;
 
 /// The machines that answered, this one first.
 pub(super) struct Hosts {
@@ -40,7 +40,7 @@ impl Hosts {
             if self.surveys.iter().any(|machine| node_of(cluster, machine).is_some_and(|own| own.id == node.id)) {
                 continue;
             }
-            hosts.push(self.login(node, source));
+            hosts.push(source.login(node));
         }
         hosts.retain(|host| !given.contains(host));
         for why in self.add(&hosts) {
@@ -52,13 +52,6 @@ impl Hosts {
         }
     }
 
-    /// The `[USER@]HOST` of a node.
-    fn login(&self, node: &Node, source: &Source) -> String {
-        let resolves = || block_on(self.links[0].run(&format!("getent hosts {}", quote(&node.name)), 30)).is_ok();
-        let host = source.note(&format!("ssh {}", node.name)).or_else(|| resolves().then_some(&node.name));
-        host.map_or(node.addresses[0].ip.to_string(), String::from)
-    }
-
     /// Refuses to start a smaller cluster beside nodes that still run: it would fence them.
     pub fn check_removed(&self, cluster: &Cluster, source: &Source, plan: &mut Plan) {
         let is_stopped = !self.surveys.iter().any(|machine| machine.has("member"));
@@ -66,7 +59,7 @@ impl Hosts {
         for node in before.nodes.iter().filter(|node| cluster.node(node.id).is_none()) {
             // An agent that does not answer may still be running. Only these exit codes say that there is none.
             let has_no_agent = |link: Machine| block_on(link.run("quorate stats; [ $? = 3 -o $? = 127 ]", 30)).is_ok();
-            if Machine::connect(&self.login(node, source)).is_ok_and(|link| !has_no_agent(link)) {
+            if Machine::connect(&source.login(node)).is_ok_and(|link| !has_no_agent(link)) {
                 plan.refuse(format!(
                     "{} is no longer in the file, but its agent runs, and the smaller cluster would fence it. See \
                      `quorate status` there. Switch it off, or put it back into the file.",

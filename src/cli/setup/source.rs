@@ -2,12 +2,15 @@
 //!
 //! Choices that are no business of the agent are kept in comments that begin with `# setup:`, called notes.
 
+use smol::block_on;
+
 use super::survey::{Address, Survey};
 use crate::cli::config::meta_data;
 use crate::cli::config::set_value;
-use crate::config::Cluster;
+use crate::cli::remote::{Machine, quote};
 use crate::config::schema::text;
 use crate::config::show::KEY_SET;
+use crate::config::{Cluster, Node};
 
 /// The path of the text on every node.
 pub const SOURCE: &str = "/etc/quorate/cluster.toml";
@@ -26,6 +29,13 @@ impl Source {
     pub(super) fn note(&self, key: &str) -> Option<&str> {
         let start = format!("# setup: {key} = ");
         self.0.lines().find_map(|line| line.strip_prefix(&start)).map(str::trim)
+    }
+
+    /// The `[USER@]HOST` of a node.
+    pub fn login(&self, node: &Node) -> String {
+        let resolves = || block_on(Machine::local().run(&format!("getent hosts {}", quote(&node.name)), 30)).is_ok();
+        let host = self.note(&format!("ssh {}", node.name)).or_else(|| resolves().then_some(&node.name));
+        host.map_or(node.addresses[0].ip.to_string(), String::from)
     }
 
     /// Replaces a note, or adds it below the others.

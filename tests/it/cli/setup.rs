@@ -194,3 +194,24 @@ fn a_failed_read_is_no_evidence_of_an_unused_disk() {
     machines.run("n2", "mkdir /etc/fstab; quorate pr register /dev/sdb --key 1");
     machines.expect(&format!("{SETUP} --yes"), 1, &["Cannot read /etc/fstab on n2", "has reservation keys"]);
 }
+
+#[test]
+fn a_report_has_all_nodes_that_answer_and_no_secret() {
+    let Some(machines) = Machines::new("a_report_has_all_nodes") else { return };
+    machines.expect(&format!("{SETUP} --yes"), 0, &[]);
+    let file = machines.file("n1").unwrap();
+    let key = file.lines().find_map(|line| line.strip_prefix("key = \"")).unwrap();
+    machines.run(
+        "n2",
+        r#"cd /etc/quorate; printf '[[hook]]\nprogram = "/bin/true"\narguments = ["s3cret-token"]\n' >>cluster.toml
+        quorate config compile cluster.toml -o config"#,
+    );
+    fs::rename(machines.0.0.join("n3"), machines.0.0.join("off")).unwrap();
+    let listed = machines.run("n1", "quorate report -o r.tgz >&2; [ $? = 1 ] && stat -c %a r.tgz && tar tf r.tgz");
+    for part in ["600\n", "/timeline.txt\n", "/n1/status.txt\n", "/n2/installed.toml\n"] {
+        assert!(listed.contains(part), "{listed}");
+    }
+    let all = machines.run("n1", "! quorate report -o r.tgz && tar xOf r.tgz");
+    assert!(all.contains("# MISSING: Cannot log in to n3") && all.contains("program = \"/bin/true\""), "{all}");
+    assert!(!all.contains(&key[..64]) && !all.contains("s3cret"), "{all}");
+}

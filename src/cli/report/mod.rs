@@ -1,0 +1,173 @@
+//! `quorate report`: one archive from all nodes, for a bug report. It needs no running agent, and changes nothing.
+
+mod findings;
+mod secrets;
+mod timeline;
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use argh::{ArgsInfo, FromArgs};
+
+use super::remote::Machine;
+use super::setup::{SOURCE, Source};
+use super::tasks;
+use super::term::{finish, print_error, print_text};
+use crate::api::{Exit, Failure};
+use crate::config::blob;
+use crate::drv::net::udp;
+use crate::drv::os::clock;
+use crate::ui::date::Date;
+use findings::Findings;
+
+/// The compiled configuration of a machine with the package.
+const INSTALLED: &str = "/etc/quorate/config";
+/// A command that takes longer is given up. On a node in trouble, those that look at disks do.
+const TIMEOUT_S: u64 = 20;
+
+/// The files of each node, with the commands that make them. The kernel's command line may have the password of an
+/// iSCSI target, so no file has it.
+const FILES: [(&str, &str); 13] = [
+    ("system.txt", "uname -a; cat /etc/os-release; uptime; systemctl --failed; journalctl --list-boots | tail"),
+    (
+        "versions.txt",
+        "quorate version; { dpkg-query -W || rpm -qa; } 2>/dev/null | \
+         grep -E '^(quorate|lvm2|gfs2|ocfs2|resource-agents|systemd|open-iscsi|iscsi-|nvme-cli|.*multipath)'",
+    ),
+    (
+        "status.txt",
+        "for it in status nodes services view votes keys reservation qdisk heuristics lockspaces fences stats; do \
+         echo \"== $it\"; quorate $it; done",
+    ),
+    ("status.json", "quorate status --json"),
+    ("events.json", "quorate events --json"),
+    ("fences.json", "quorate fences --json"),
+    ("running.toml", "quorate config show --running 2>/dev/null"),
+    ("installed.toml", "quorate config show /etc/quorate/config 2>/dev/null"),
+    ("network.txt", "ip -s address; ip route; ip neighbour"),
+    ("disks.txt", "lsblk -o NAME,TYPE,SIZE,WWN,MODEL,STATE,MOUNTPOINT; iscsiadm -m session; multipath -ll"),
+    ("journal.txt", "journalctl -q -t quorate -o short-unix -n 20000"),
+    ("kernel.txt", "dmesg | grep -vi 'command.line' | tail -n 5000"),
+    (
+        "pstore.txt",
+        "find /sys/fs/pstore /var/lib/systemd/pstore -name 'dmesg-*' ! -name '*.z' -mtime -30 -exec cat {} + | \
+         grep -avi 'command.line' | tail -n 20000",
+    ),
+];
+
+/// Collect one archive from all nodes, for a bug report. Exit code 1: it lacks a node.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(subcommand, name = "report")]
+pub struct ReportCommand {
+    /// the other machines, as [USER@]HOST for ssh (default: all nodes, as `setup` reaches them)
+    #[argh(positional, arg_name = "host")]
+    hosts: Vec<String>,
+    /// the archive, which must not exist (default: quorate-report-DATE.tar.gz)
+    #[argh(option, short = 'o')]
+    output: Option<PathBuf>,
+}
+
+impl ReportCommand {
+    /// Writes the archive.
+    pub fn run(&self) -> Exit {
+        finish("quorate report", self.write())
+    }
+
+    fn write(&self) -> Result<Exit, Failure> {
+        if !rustix::process::geteuid().is_root() {
+            return Err((Exit::Permission, "it reads logs and the configuration; run it as root".into()));
+        }
+        let date = Date::of(clock::wall_clock_s().into()).to_string();
+        let name = format!("quorate-report-{}", date.replace(['-', ':'], "").replace(' ', "-"));
+        let path = self.output.clone().unwrap_or_else(|| format!("{name}.tar.gz").into());
+        let failed =
+            |why: io::Error| (Exit::No, format!("cannot write {}: {why}; choose another with -o", path.display()));
+        // Before the work, so that a mistake shows at once.
+        let archive = File::options().write(true).create_new(true).mode(0o600).open(&path).map_err(failed)?;
+        let (mut all, missing) = self.collect();
+        secrets::remove(&mut all);
+        pack(&name, &all, &missing, archive).inspect_err(|_| _ = fs::remove_file(&path)).map_err(failed)?;
+        let names: Vec<&str> = all.iter().map(|findings| findings.name.as_str()).collect();
+        print_text(format_args!(
+            "Wrote {} from {}. It has no keys, and no passwords of the configuration. It does have names, addresses \
+             and what your programs have logged: read it before you send it.",
+            path.display(),
+            names.join(", ")
+        ));
+        Ok(if missing.is_empty() { Exit::Ok } else { Exit::No })
+    }
+
+    /// Returns the findings, and why machines are missing.
+    fn collect(&self) -> (Vec<Findings>, Vec<String>) {
+        let hosts = if self.hosts.is_empty() { other_nodes() } else { Ok(self.hosts.clone()) };
+        let (mut machines, mut missing) = (vec![Machine::local()], Vec::from_iter(hosts.clone().err()));
+        // One after the other, since each may ask for a password.
+        for host in hosts.unwrap_or_default() {
+            print_error(format_args!("Logging in to {host}."));
+            Machine::connect(&host).map(|machine| machines.push(machine)).unwrap_or_else(|why| missing.push(why));
+        }
+        missing.iter().for_each(print_error);
+        print_error("Collecting.");
+        let mut all = tasks::all(machines.iter().map(examine));
+        // Clones may share a host name, and the second must not replace the first.
+        for at in 1..all.len() {
+            if all[..at].iter().any(|other| other.name == all[at].name) {
+                all[at].name += &format!("-{}", at + 1);
+            }
+        }
+        (all, missing)
+    }
+}
+
+/// The `[USER@]HOST` of each node that is not this machine.
+fn other_nodes() -> Result<Vec<String>, String> {
+    let bytes = fs::read(INSTALLED).map_err(|why| why.to_string());
+    let cluster = bytes.and_then(|bytes| blob::decode(&bytes).map_err(|why| why.to_string()));
+    let cluster = cluster.map_err(|why| format!("Cannot read {INSTALLED} ({why}). Name the other machines."))?;
+    let source = Source(fs::read_to_string(SOURCE).unwrap_or_default());
+    let others = cluster.nodes.iter().filter(|node| !node.addresses.iter().any(|address| udp::is_local(address.ip)));
+    Ok(others.map(|node| source.login(node)).collect())
+}
+
+async fn examine(machine: &Machine) -> Findings {
+    let name = machine.run("uname -n", TIMEOUT_S).await.unwrap_or_else(|_| machine.name().into());
+    let name: String = name.trim().chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).take(64).collect();
+    let theirs_ms = machine.run("date +%s%3N", TIMEOUT_S).await.ok().and_then(|ms| ms.trim().parse::<i64>().ok());
+    let ours_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;
+    let mut files = BTreeMap::new();
+    for (file, script) in FILES {
+        // Exit codes do not matter: a missing program or a missing quorum is a finding too.
+        let text = machine.run(&format!("exec 2>&1; {script}; true"), TIMEOUT_S).await.unwrap_or_else(|why| {
+            print_error(format_args!("{name}: {file}: {why}."));
+            format!("# {why}\n")
+        });
+        files.insert(file, text);
+    }
+    Findings { name, ahead_ms: theirs_ms.map(|ms| ms.saturating_sub(ours_ms)), files }
+}
+
+/// Writes the files to a private directory, from which tar(1) takes them.
+fn pack(name: &str, all: &[Findings], missing: &[String], archive: File) -> io::Result<()> {
+    let scratch = std::env::temp_dir().join(format!("quorate-report-{:x}", clock::random_u64()));
+    DirBuilder::new().mode(0o700).create(&scratch)?;
+    let packed = write_tree(&scratch.join(name), all, missing).and_then(|()| {
+        let status =
+            Command::new("tar").args(["-c", "-z", "-f", "-", "-C"]).arg(&scratch).arg(name).stdout(archive).status();
+        let status = status.map_err(|why| io::Error::other(format!("cannot run tar: {why}")))?;
+        if status.success() { Ok(()) } else { Err(io::Error::other(format!("tar has failed with {status}"))) }
+    });
+    fs::remove_dir_all(&scratch).and(packed)
+}
+
+fn write_tree(root: &Path, all: &[Findings], missing: &[String]) -> io::Result<()> {
+    for Findings { name, files, .. } in all {
+        fs::create_dir_all(root.join(name))?;
+        files.iter().try_for_each(|(file, text)| fs::write(root.join(name).join(file), text))?;
+    }
+    fs::write(root.join("timeline.txt"), timeline::text(all, missing))
+}
