@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 /// What was collected on one machine.
+#[derive(Default)]
 pub struct Findings {
     /// Its host name, fit to be the name of a directory.
     pub name: String,
@@ -10,4 +11,18 @@ pub struct Findings {
     pub ahead_ms: Option<i64>,
     /// The contents of each file, by its name.
     pub files: BTreeMap<&'static str, String>,
+    /// At which file the machine stopped answering, and why.
+    pub lost: Option<String>,
+}
+
+impl Findings {
+    /// A sentence for each thing that the reader must know to be missing.
+    pub fn gaps(&self) -> impl Iterator<Item = String> {
+        let name = &self.name;
+        let has_config = self.files.iter().any(|(file, text)| file.ends_with(".toml") && !text.trim().is_empty());
+        let lost = self.lost.iter().map(move |why| format!("{name} stopped answering at {why}."));
+        lost.chain(
+            (!has_config).then(|| format!("{name} has no readable configuration, so its secrets are not known.")),
+        )
+    }
 }

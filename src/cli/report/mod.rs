@@ -14,7 +14,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use argh::{ArgsInfo, FromArgs};
 
-use super::remote::Machine;
+use super::remote::{Machine, quote};
 use super::setup::{SOURCE, Source};
 use super::tasks;
 use super::term::{finish, print_error, print_text};
@@ -27,8 +27,11 @@ use findings::Findings;
 
 /// The compiled configuration of a machine with the package.
 const INSTALLED: &str = "/etc/quorate/config";
-/// A command that takes longer is given up. On a node in trouble, those that look at disks do.
-const TIMEOUT_S: u64 = 20;
+/// A command that takes longer is given up, and what it has printed is kept. On a node in trouble, those that look at
+/// disks do.
+const COMMAND_S: u64 = 15;
+/// The time for that, and for the way to the machine and back.
+const TIMEOUT_S: u64 = 2 * COMMAND_S;
 
 /// The files of each node, with the commands that make them. The kernel's command line may have the password of an
 /// iSCSI target, so no file has it.
@@ -42,7 +45,7 @@ const FILES: [(&str, &str); 13] = [
     (
         "status.txt",
         "for it in status nodes services view votes keys reservation qdisk heuristics lockspaces fences stats; do \
-         echo \"== $it\"; quorate $it; done",
+         echo \"== $it\"; quorate $it || [ $? -le 1 ] || break; done; quorate config check /etc/quorate/config",
     ),
     ("status.json", "quorate status --json"),
     ("events.json", "quorate events --json"),
@@ -60,7 +63,7 @@ const FILES: [(&str, &str); 13] = [
     ),
 ];
 
-/// Collect one archive from all nodes, for a bug report. Exit code 1: it lacks a node.
+/// Collect one archive from all nodes, for a bug report. Exit code 1: it lacks something.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "report")]
 pub struct ReportCommand {
@@ -87,15 +90,19 @@ impl ReportCommand {
         let path = self.output.clone().unwrap_or_else(|| format!("{name}.tar.gz").into());
         let failed =
             |why: io::Error| (Exit::No, format!("cannot write {}: {why}; choose another with -o", path.display()));
-        // Before the work, so that a mistake shows at once.
-        let archive = File::options().write(true).create_new(true).mode(0o600).open(&path).map_err(failed)?;
-        let (mut all, missing) = self.collect();
+        // The file is made last, so that an interrupted run leaves none.
+        if path.symlink_metadata().is_ok() {
+            return Err(failed(io::ErrorKind::AlreadyExists.into()));
+        }
+        let (mut all, mut missing) = self.collect();
         secrets::remove(&mut all);
+        missing.extend(all.iter().flat_map(Findings::gaps).inspect(|gap| print_error(gap)));
+        let archive = File::options().write(true).create_new(true).mode(0o600).open(&path).map_err(failed)?;
         pack(&name, &all, &missing, archive).inspect_err(|_| _ = fs::remove_file(&path)).map_err(failed)?;
         let names: Vec<&str> = all.iter().map(|findings| findings.name.as_str()).collect();
         print_text(format_args!(
-            "Wrote {} from {}. It has no keys, and no passwords of the configuration. It does have names, addresses \
-             and what your programs have logged: read it before you send it.",
+            "Wrote {} from {}. It has no keys, and hides the arguments and parameters of the configuration. It does \
+             have names, addresses and what your programs have logged, passwords too: read it before you send it.",
             path.display(),
             names.join(", ")
         ));
@@ -139,16 +146,24 @@ async fn examine(machine: &Machine) -> Findings {
     let name: String = name.trim().chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).take(64).collect();
     let theirs_ms = machine.run("date +%s%3N", TIMEOUT_S).await.ok().and_then(|ms| ms.trim().parse::<i64>().ok());
     let ours_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;
-    let mut files = BTreeMap::new();
+    let (mut files, mut lost) = (BTreeMap::new(), None);
     for (file, script) in FILES {
-        // Exit codes do not matter: a missing program or a missing quorum is a finding too.
-        let text = machine.run(&format!("exec 2>&1; {script}; true"), TIMEOUT_S).await.unwrap_or_else(|why| {
-            print_error(format_args!("{name}: {file}: {why}."));
-            format!("# {why}\n")
-        });
-        files.insert(file, text);
+        // Exit codes do not matter: a missing program or a missing quorum is a finding too. A process that hangs on a
+        // disk keeps its output open, which the second limit ends.
+        let bounded = format!(
+            "{{ timeout {COMMAND_S} sh -c {}; [ $? != 124 ] || echo '# timed out'; }} 2>&1 | timeout {} cat; true",
+            quote(script),
+            COMMAND_S + 2
+        );
+        match machine.run(&bounded, TIMEOUT_S).await {
+            Ok(text) => _ = files.insert(file, text),
+            Err(why) => {
+                lost = Some(format!("{file}: {why}"));
+                break;
+            }
+        }
     }
-    Findings { name, ahead_ms: theirs_ms.map(|ms| ms.saturating_sub(ours_ms)), files }
+    Findings { name, ahead_ms: theirs_ms.map(|ms| ms.saturating_sub(ours_ms)), files, lost }
 }
 
 /// Writes the files to a private directory, from which tar(1) takes them.

@@ -19,7 +19,11 @@ pub fn text(all: &[Findings], missing: &[String]) -> String {
     let mut text = String::from("# Times are in UTC, by the clock of the node that tells them.\n");
     for Findings { name, ahead_ms, .. } in all {
         text += &match ahead_ms {
-            Some(ms) => format!("# The clock of {name} differs by {:+.1} s.\n", *ms as f64 / 1000.0),
+            // The question takes that long.
+            Some(-500..=500) => continue,
+            Some(ms) => {
+                format!("# The clock of {name} is {:+.1} s from that of {}.\n", *ms as f64 / 1000.0, all[0].name)
+            }
             None => format!("# The clock of {name} is unknown.\n"),
         };
     }
@@ -79,6 +83,7 @@ mod tests {
                 name: name.into(),
                 ahead_ms: Some(-1500),
                 files: files.map(|(file, it)| (file, it.into())).into(),
+                lost: None,
             }
         };
         let all = [
@@ -88,7 +93,7 @@ mod tests {
         let text = text(&all, &["Cannot log in to c.".into()]);
         let lines: Vec<&str> = text.lines().skip(2).map(|line| line.trim_start_matches("1970-01-01 00:00:")).collect();
         let want = [
-            "# The clock of b differs by -1.5 s.",
+            "# The clock of b is -1.5 s from that of a.",
             "# MISSING: Cannot log in to c.",
             "01.000 a Old.",
             "02.500 b warning: Odd.",
