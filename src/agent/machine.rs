@@ -128,15 +128,16 @@ impl Machine {
         }
     }
 
-    /// Tells the peers why, and resets the machine. The sockets do not block, so that takes microseconds.
+    /// Resets the machine, and tells the peers why. The sockets do not block.
     pub fn self_fence(&mut self, reason: fmt::Arguments<'_>) -> ! {
-        let (node, incarnation, cause) = (self.peers.me(), self.incarnation, Text::written(reason));
-        // Without an incarnation this machine may be a copy, and has no say about the node.
-        if incarnation != Incarnation::NONE {
-            let words = NodeFailure::of_reset(node, incarnation, clock::wall_clock_s(), cause);
-            self.peers.send(self.nodes.without(NodeSet::of(node)), incarnation, &Message::NodeFailure(words));
-        }
-        reset::self_fence(reason)
+        let (me, incarnation) = (self.peers.me(), self.incarnation);
+        reset::self_fence_telling(reason, &mut || {
+            // Without an incarnation this machine may be a copy, and has no say about the node.
+            if incarnation != Incarnation::NONE {
+                let words = NodeFailure::of_reset(me, incarnation, clock::wall_clock_s(), Text::written(reason));
+                self.peers.send(self.nodes.without(NodeSet::of(me)), incarnation, &Message::NodeFailure(words));
+            }
+        })
     }
 
     /// Checks the clock again, because the machine may have been paused since the step.

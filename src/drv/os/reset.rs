@@ -2,9 +2,10 @@
 //!
 //! The steps are, each as a fallback for the previous one: shorten the watchdog timeout (the main loop no longer feeds
 //! it), write the reason to the kernel log, write `b` to sysrq-trigger through a descriptor opened in advance, and call
-//! reboot(2). If this thread gets stuck, a helper thread calls reboot(2) too.
+//! reboot(2). If this thread gets stuck, a helper thread repeats the last two.
 //!
-//! On its way the kernel may save the end of its log in pstore. That is given as long as the helper thread waits.
+//! On its way the kernel may save the end of its log in pstore. The helper thread does not wait for that, but
+//! on a machine with one processor only a hardware watchdog can end a call of the firmware that never returns.
 
 use std::fmt;
 use std::fs::{File, OpenOptions};
@@ -136,15 +137,20 @@ pub fn shut_down(power_off: bool) -> ! {
 
 /// Resets the machine, or ends the process if set up that way. Does not allocate and does not return.
 pub fn self_fence(reason: fmt::Arguments<'_>) -> ! {
-    end(None, reason)
+    end(None, reason, &mut || ())
+}
+
+/// Like `self_fence`, and calls `tell` once nothing that it does can prevent the reset.
+pub fn self_fence_telling(reason: fmt::Arguments<'_>, tell: &mut dyn FnMut()) -> ! {
+    end(None, reason, tell)
 }
 
 /// Like `self_fence`, but uses exit code `code` if configured to exit instead of resetting.
 pub fn self_fence_with(code: i32, reason: fmt::Arguments<'_>) -> ! {
-    end(Some(code), reason)
+    end(Some(code), reason, &mut || ())
 }
 
-fn end(other_code: Option<i32>, reason: fmt::Arguments<'_>) -> ! {
+fn end(other_code: Option<i32>, reason: fmt::Arguments<'_>, tell: &mut dyn FnMut()) -> ! {
     let Some(handles) = RESET_HANDLES.get() else {
         // `prepare` was not called, so the gate cannot have been opened.
         eprintln!("quorate: {reason}");
@@ -159,6 +165,7 @@ fn end(other_code: Option<i32>, reason: fmt::Arguments<'_>) -> ! {
     // A reason that is too long is truncated.
     let _ = fmt::write(&mut text, format_args!("<0>quorate: self-fence: {reason}\n"));
     if let Way::Exit(code) = handles.way {
+        tell();
         if let Some(mut log) = handles.kernel_log.as_ref() {
             let _ = log.write_all(&text.as_bytes()["<0>".len()..]);
         }
@@ -172,6 +179,7 @@ fn end(other_code: Option<i32>, reason: fmt::Arguments<'_>) -> ! {
     {
         watchdog.hasten();
     }
+    tell();
     if let Some(mut log) = handles.kernel_log.as_ref() {
         let _ = log.write_all(text.as_bytes());
         if let key @ 1.. = SIGNATURE.load(Ordering::Relaxed) {
@@ -201,5 +209,10 @@ fn helper() {
     std::thread::sleep(HELPER_TIMEOUT);
     // The dump may be what hangs.
     handles.set_always_dump(b"N");
+    // reboot(2) comes last, since it stops the watchdog and then waits for the disks. A write without an offset would
+    // wait for the one that hangs.
+    if let Some(sysrq) = &handles.sysrq {
+        let _ = sysrq.write_at(b"b", 0);
+    }
     let _ = reboot(RebootCommand::Restart);
 }
