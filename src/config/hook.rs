@@ -44,7 +44,7 @@ pub enum Kind {
     ServiceStopped,
     /// A start, a check or a stop of a resource has failed on some member.
     ServiceFailed,
-    /// The health has changed, or the kinds of its reasons.
+    /// The reasons that count for the health are not those that the hook was last told.
     Health,
 }
 

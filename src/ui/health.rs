@@ -13,12 +13,11 @@ use super::messages::{Disk, WithNames};
 use super::services::notes::OBSTACLES_MAX;
 use super::services::row::{Condition, Row, rows};
 use super::snapshot::{Leaving, MountState, Snapshot};
-use super::trouble::{Trouble, Troubles};
+use super::trouble::{Reason, Subjects, Trouble, Troubles};
 use crate::api::report::{Health, PLANNED_MS};
 use crate::base::directives::Flags;
 use crate::base::service::{Failure, Obstacle, Operation};
-use crate::base::{NodeSet, Version};
-use crate::cluster::requests::DepartureReason;
+use crate::base::{NodeId, NodeSet, Version};
 use crate::cluster::status::{NodeStatus, Stage};
 use crate::config::check::EXAMPLE_KEY;
 use crate::disk::NodeFlags;
@@ -27,20 +26,23 @@ use crate::disk::NodeFlags;
 const BRIEF_MS: u64 = 5_000;
 /// The grace time of what is tried several times before it counts as working, as heuristics are after a boot.
 const RETRIED_MS: u64 = 30_000;
-/// The grace time of a start: of a service after a move or a fail-over, and of a node until it is admitted.
+/// The grace time of a service that waits for a place or is tried again, and of a node until it is admitted.
 const START_MS: u64 = 120_000;
 
 /// The one-line form names at most this many reasons.
 const NAMED_MAX: usize = 3;
 
-/// Receives a reason: its kind, its grace time in ms, and a clause that names the thing.
-pub type Emit<'a> = &'a mut dyn FnMut(Trouble, u64, Arguments<'_>) -> fmt::Result;
+/// Receives a reason, and a clause that names its subjects.
+pub type Emit<'a> = &'a mut dyn FnMut(Reason, Arguments<'_>) -> fmt::Result;
 
 /// Tells all reasons, pending or not.
 pub fn reasons(snapshot: &Snapshot<'_>, emit: Emit<'_>) -> fmt::Result {
     // The rest of its status is that of a node without a cluster.
     if matches!(snapshot.agent.leaving, Some(Leaving::Asking | Leaving::Gone)) {
-        return emit(Trouble::NodeOffline, PLANNED_MS, format_args!("this node has left the cluster"));
+        return emit(
+            Trouble::NodeOffline.after(PLANNED_MS).of_nodes(NodeSet::of(snapshot.status.node)),
+            format_args!("this node has left the cluster"),
+        );
     }
     storage(snapshot, emit)?;
     if snapshot.status.gate_open.is_some() {
@@ -50,17 +52,17 @@ pub fn reasons(snapshot: &Snapshot<'_>, emit: Emit<'_>) -> fmt::Result {
     impaired_nodes(snapshot, emit)?;
     let mut told = Troubles::NONE;
     alarms(snapshot, &mut |trouble, _| match told.insert(trouble) {
-        true => emit(trouble, BRIEF_MS, format_args!("{}", trouble.meaning())),
+        true => emit(trouble.after(BRIEF_MS), format_args!("{}", trouble.meaning())),
         false => Ok(()),
     })?;
     let cluster = snapshot.agent.cluster;
     if [Some(cluster.key), cluster.previous_key].contains(&Some(EXAMPLE_KEY)) {
-        emit(Trouble::ExampleKey, 0, format_args!("{}", Trouble::ExampleKey.meaning()))?;
+        emit(Trouble::ExampleKey.after(0), format_args!("{}", Trouble::ExampleKey.meaning()))?;
     }
     let running = Version::written(snapshot.agent.version);
     snapshot.agent.installed.filter(|installed| *installed != running).map_or(Ok(()), |installed| {
         let clause = format_args!("this node runs quorate {running} until its next boot; {installed} is installed");
-        emit(Trouble::RebootDue, PLANNED_MS, clause)
+        emit(Trouble::RebootDue.after(PLANNED_MS), clause)
     })
 }
 
@@ -76,7 +78,10 @@ fn fence_ms(snapshot: &Snapshot<'_>) -> u64 {
 fn storage(snapshot: &Snapshot<'_>, emit: Emit<'_>) -> fmt::Result {
     let (status, agent) = (snapshot.status, snapshot.agent);
     for (index, _) in (0..).zip(&status.disks).filter(|(_, disk)| !disk.usable) {
-        emit(Trouble::DataDisk, BRIEF_MS, format_args!("{} does not work", WithNames(snapshot, Disk(index))))?;
+        emit(
+            Trouble::DataDisk.after(BRIEF_MS).of(index.into()),
+            format_args!("{} does not work", WithNames(snapshot, Disk(index))),
+        )?;
     }
     let blocked = match status.stage {
         _ if status.gate_open.is_none() => Some((Trouble::NotJoined, START_MS)),
@@ -85,39 +90,50 @@ fn storage(snapshot: &Snapshot<'_>, emit: Emit<'_>) -> fmt::Result {
         _ => None,
     };
     if let Some((trouble, grace_ms)) = blocked {
-        return emit(trouble, grace_ms, format_args!("{}", trouble.meaning()));
+        return emit(trouble.after(grace_ms), format_args!("{}", trouble.meaning()));
     }
     for (mount, info) in agent.cluster.mounts.iter().zip(agent.mounts) {
         // An attempt that follows a failure is part of the trouble, and one that hangs is as bad.
         if matches!(info.state, MountState::Failed(_) | MountState::Mounting) {
-            emit(Trouble::Mount, START_MS, format_args!("{} is not mounted", mount.directory))?;
+            emit(Trouble::Mount.after(START_MS), format_args!("{} is not mounted", mount.directory))?;
         }
     }
     let mut waiting = agent.lockspaces.iter().filter(|lockspace| lockspace.waits.is_some());
-    waiting.try_for_each(|it| emit(Trouble::Lockspace, START_MS, format_args!("lockspace {} grants no locks", it.name)))
+    waiting.try_for_each(|it| {
+        emit(Trouble::Lockspace.after(START_MS), format_args!("lockspace {} grants no locks", it.name))
+    })
 }
 
 fn service(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     let (snapshot, name, condition) = (row.snapshot, row.name(), row.condition());
+    let is_fault = |failure: Failure| failure.operation != Operation::Probe && !failure.fault.is_of_upgrade();
+    let failed = row.nodes_with(|report| report.tainted || report.failure.is_some_and(is_fault));
     let down_ms = match condition {
         Condition::Unknown => return Ok(()),
         Condition::Running => None,
         Condition::Unchecked | Condition::Stuck | Condition::Conflict | Condition::Failed => Some(BRIEF_MS),
-        _ => row.is_enabled().then_some(START_MS),
+        _ if !row.is_enabled() => None,
+        // The time limits of its resources watch over a first attempt, and end it with a failure.
+        Condition::Starting | Condition::Stopping if failed.is_empty() => Some(PLANNED_MS),
+        _ => Some(START_MS),
     };
     if let Some(grace_ms) = down_ms {
-        emit(Trouble::ServiceDown, grace_ms, format_args!("service {name} is not running ({})", condition.as_str()))?;
+        emit(
+            Trouble::ServiceDown.after(grace_ms).of(row.index()),
+            format_args!("service {name} is not running ({})", condition.as_str()),
+        )?;
     }
     if !row.is_enabled() {
         return Ok(());
     }
-    let is_fault = |failure: Failure| failure.operation != Operation::Probe && !failure.fault.is_of_upgrade();
-    let failed = row.nodes_with(|report| report.tainted || report.failure.is_some_and(is_fault));
     if !failed.is_empty() {
-        emit(Trouble::ServiceFault, 0, format_args!("service {name} has failed on {}", some_nodes(snapshot, failed)))?;
+        emit(
+            Trouble::ServiceFault.after(0).of(row.index()),
+            format_args!("service {name} has failed recently on {}", some_nodes(snapshot, failed)),
+        )?;
     }
     if row.has(Flags::FROZEN) {
-        emit(Trouble::Frozen, PLANNED_MS, format_args!("service {name} is frozen"))?;
+        emit(Trouble::Frozen.after(PLANNED_MS).of(row.index()), format_args!("service {name} is frozen"))?;
     }
     let Some(owner) = row.owner().filter(|_| condition == Condition::Running) else { return Ok(()) };
     let standbys = row.obstacles().map(|(nodes, obstacle)| (nodes.without(NodeSet::of(owner)), obstacle));
@@ -129,26 +145,37 @@ fn service(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
             Obstacle::Failed(failure) if !failure.fault.is_of_upgrade() => BRIEF_MS,
             _ => PLANNED_MS,
         };
-        let nodes = some_nodes(snapshot, nodes);
-        emit(Trouble::Standby, grace_ms, format_args!("service {name} cannot fail over to {nodes}"))?;
+        let clause = format_args!("service {name} cannot fail over to {}", some_nodes(snapshot, nodes));
+        emit(Trouble::Standby.after(grace_ms).of_nodes(nodes), clause)?;
     }
     Ok(())
 }
 
-/// The other nodes that do not use the storage. One that has left, or was never seen, is probably booting.
+/// The other nodes that do not use the storage. One that is not known to have failed is probably booting.
 fn absent_nodes(snapshot: &Snapshot<'_>, emit: Emit<'_>) -> fmt::Result {
-    let grace_ms = |node: &NodeStatus| match snapshot.agent.departures.iter().rfind(|gone| gone.node == node.id) {
+    let Some((view, _)) = &snapshot.status.view else { return Ok(()) };
+    let has_failed = |node: NodeId| {
+        snapshot.agent.failures.iter().any(|it| it.node == node && it.incarnation >= view.incarnations.of(node))
+    };
+    let grace_of = |node: &NodeStatus| match (node.member, node.alive) {
         _ if node.id == snapshot.status.node => None,
-        _ if node.member && !node.alive => Some(BRIEF_MS),
-        _ if node.member && node.flags.contains(NodeFlags::GATE_OPEN) => None,
-        Some(gone) if !node.member && gone.reason != DepartureReason::Left => Some(0),
+        (true, true) if node.flags.contains(NodeFlags::GATE_OPEN) => None,
+        (true, false) => Some(BRIEF_MS),
+        (false, _) if has_failed(node.id) => Some(0),
         _ => Some(PLANNED_MS),
     };
-    let absent = || snapshot.status.nodes.iter().filter_map(|node| Some((node.id, grace_ms(node)?)));
-    let Some(least_ms) = absent().map(|(_, grace_ms)| grace_ms).min() else { return Ok(()) };
-    let nodes: NodeSet = absent().map(|(node, _)| node).collect();
-    let verb = if nodes.count() == 1 { "is" } else { "are" };
-    emit(Trouble::NodeOffline, least_ms, format_args!("{} {verb} offline", some_nodes(snapshot, nodes)))
+    for grace_ms in [0, BRIEF_MS, PLANNED_MS] {
+        let alike = snapshot.status.nodes.iter().filter(|node| grace_of(node) == Some(grace_ms));
+        let nodes: NodeSet = alike.map(|node| node.id).collect();
+        let verb = match nodes.count() {
+            0 => continue,
+            1 => "is",
+            _ => "are",
+        };
+        let clause = format_args!("{} {verb} offline", some_nodes(snapshot, nodes));
+        emit(Trouble::NodeOffline.after(grace_ms).of_nodes(nodes), clause)?;
+    }
+    Ok(())
 }
 
 /// What this node and the other members report about themselves in their heartbeats.
@@ -159,12 +186,17 @@ fn impaired_nodes(snapshot: &Snapshot<'_>, emit: Emit<'_>) -> fmt::Result {
             status.nodes.iter().filter(|node| node.member && node.alive && has_it(node)).map(|node| node.id).collect();
         match nodes.is_empty() {
             true => Ok(()),
-            false => emit(trouble, grace_ms, format_args!("{} on {}", trouble.meaning(), some_nodes(snapshot, nodes))),
+            false => emit(
+                trouble.after(grace_ms).of_nodes(nodes),
+                format_args!("{} on {}", trouble.meaning(), some_nodes(snapshot, nodes)),
+            ),
         }
     };
     tell(Trouble::PeerDisk, BRIEF_MS, &|node| node.id != status.node && !node.flags.contains(NodeFlags::DATA_OK))?;
-    let no_uplink = NodeFlags::UPLINK_DOWN | NodeFlags::UPLINK_SILENT;
-    tell(Trouble::Network, RETRIED_MS, &|node| node.flags.intersects(no_uplink))?;
+    tell(Trouble::HeartbeatPath, BRIEF_MS, &|node| snapshot.agent.on_one_network.contains(node.id))?;
+    // Heuristics that fail set the second flag too, and have a reason of their own.
+    let is_silent = |node: &NodeStatus| node.flags.contains(NodeFlags::UPLINK_SILENT | NodeFlags::SCORE_OK);
+    tell(Trouble::Network, RETRIED_MS, &|node| node.flags.contains(NodeFlags::UPLINK_DOWN) || is_silent(node))?;
     if status.qdisk.is_none() {
         return Ok(());
     }
@@ -176,10 +208,15 @@ fn impaired_nodes(snapshot: &Snapshot<'_>, emit: Emit<'_>) -> fmt::Result {
 
 /// The kinds of reasons that count now.
 pub fn counted(snapshot: &Snapshot<'_>) -> Troubles {
-    let mut present = Troubles::NONE;
+    let mut counted = Troubles::NONE;
     // This closure cannot fail.
-    let _ = reasons(snapshot, &mut |trouble, _, _| Ok(_ = present.insert(trouble)));
-    present.intersection(snapshot.agent.lasting)
+    let _ = reasons(snapshot, &mut |reason, _| {
+        if snapshot.agent.lasting.has(reason) {
+            counted.insert(reason.trouble);
+        }
+        Ok(())
+    });
+    counted
 }
 
 /// The verdict and its gravest reasons in one line: `degraded: node2 is offline`. If nothing counts, the pending
@@ -188,13 +225,11 @@ pub struct Verdict<'a>(pub &'a Snapshot<'a>);
 
 impl Display for Verdict<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let counted = counted(self.0);
-        let health = counted.health();
-        let mut named = 0;
+        let (health, mut named) = (counted(self.0).health(), 0);
         f.write_str(health.as_str())?;
         for rank in [Health::Critical, Health::Degraded] {
-            reasons(self.0, &mut |trouble, _, clause| {
-                if trouble.health() != rank || !(health == Health::Ok || counted.contains(trouble)) {
+            reasons(self.0, &mut |reason, clause| {
+                if reason.trouble.health() != rank || !(health == Health::Ok || self.0.agent.lasting.has(reason)) {
                     return Ok(());
                 }
                 named += 1;
@@ -210,36 +245,42 @@ impl Display for Verdict<'_> {
     }
 }
 
-/// Knows for how long each kind of reason has been present without a break.
-#[derive(Debug, Clone, Copy)]
+/// Knows for how long each subject has had each kind of trouble without a break.
+#[derive(Debug, Clone)]
 pub struct Onsets {
-    since_ms: [Option<u64>; Trouble::ALL.len()],
-    lasting: Troubles,
+    /// Valid for the subjects in `present`.
+    since_ms: [[u64; u64::BITS as usize]; Trouble::ALL.len()],
+    present: Subjects,
+    lasting: Subjects,
 }
 
 impl Onsets {
     /// Before the first look.
-    pub const NONE: Onsets = Onsets { since_ms: [None; Trouble::ALL.len()], lasting: Troubles::NONE };
+    pub const NONE: Onsets = Onsets { since_ms: [[0; _]; _], present: Subjects::NONE, lasting: Subjects::NONE };
 
-    /// The kinds that have outlasted a grace time. One stays so until it is gone, even if its grace time grows, as it
-    /// does when a failed service is tried again.
-    pub const fn lasting(&self) -> Troubles {
+    /// The subjects that have outlasted a grace time. One stays so until its trouble is gone, even if the grace time
+    /// grows, as it does when a node that has failed is booting again.
+    pub const fn lasting(&self) -> Subjects {
         self.lasting
     }
 
-    /// The onsets after a look at this snapshot.
-    #[must_use]
-    pub fn after(&self, snapshot: &Snapshot<'_>) -> Onsets {
-        let (mut next, now_ms) = (Onsets::NONE, snapshot.agent.now_ms);
+    /// Takes a look at this snapshot.
+    pub fn update(&mut self, snapshot: &Snapshot<'_>) {
+        let (mut present, mut lasting, now_ms) = (Subjects::NONE, Subjects::NONE, snapshot.agent.now_ms);
         // This closure cannot fail.
-        let _ = reasons(snapshot, &mut |trouble, grace_ms, _| {
-            let since_ms = self.since_ms[trouble as usize].unwrap_or(now_ms);
-            next.since_ms[trouble as usize] = Some(since_ms);
-            if self.lasting.contains(trouble) || now_ms >= since_ms + grace_ms {
-                next.lasting.insert(trouble);
+        let _ = reasons(snapshot, &mut |reason, _| {
+            for (index, one) in reason.each() {
+                let since_ms = &mut self.since_ms[reason.trouble as usize][index];
+                if !self.present.has(one) {
+                    *since_ms = now_ms;
+                }
+                present.insert(one);
+                if self.lasting.has(one) || now_ms >= *since_ms + reason.grace_ms {
+                    lasting.insert(one);
+                }
             }
             Ok(())
         });
-        next
+        (self.present, self.lasting) = (present, lasting);
     }
 }

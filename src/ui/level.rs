@@ -69,10 +69,11 @@ pub fn kind_of(what: &AgentEvent) -> Option<(Kind, Option<NodeId>)> {
         AgentEvent::Core(trace) => trace,
         AgentEvent::Heuristics(Note::Sufficient { .. }) => return Some((Kind::ScoreOk, None)),
         AgentEvent::Heuristics(Note::Insufficient { .. }) => return Some((Kind::ScoreLow, None)),
-        AgentEvent::Health(_) => return Some((Kind::Health, None)),
         AgentEvent::ExampleKey | AgentEvent::Unfenced(..) => return Some((Kind::Alarm, None)),
         AgentEvent::Mismatch(node, _) => return Some((Kind::Alarm, Some(*node))),
-        AgentEvent::Heuristics(_)
+        // Hooks are told the health as a state.
+        AgentEvent::Health(_)
+        | AgentEvent::Heuristics(_)
         | AgentEvent::Fenced(_)
         | AgentEvent::JournalRecovered(..)
         | AgentEvent::MountRefused(..)

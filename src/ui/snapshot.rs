@@ -4,7 +4,7 @@ use core::fmt::{self, Display, Formatter};
 
 use super::date::WallClock;
 use super::request::{NodeName, Request, ServiceName, Word};
-use super::trouble::Troubles;
+use super::trouble::{Subjects, Troubles};
 use crate::base::directives::ServiceRequest;
 use crate::base::limits::RESOURCE_LINE_BYTES_MAX;
 use crate::base::lockspace::{LockspaceError, LockspaceName};
@@ -30,8 +30,8 @@ pub struct AgentInfo<'a> {
     pub version: &'a str,
     /// Version of the binary that the next boot will run, if a command has told.
     pub installed: Option<Version>,
-    /// The kinds of reasons for bad health that have outlasted their grace time.
-    pub lasting: Troubles,
+    /// The subjects of reasons for bad health that have outlasted their grace time.
+    pub lasting: Subjects,
     /// The time, on the event log's clock.
     pub now_ms: u64,
     /// The time of day.
@@ -68,6 +68,8 @@ pub struct AgentInfo<'a> {
     pub failures: &'a [NodeFailure],
     /// The version that each node was last heard to run.
     pub versions: &'a [(NodeId, Version)],
+    /// Peers that share two networks with this node, and are heard on only one.
+    pub on_one_network: NodeSet,
     /// Peers that last used the previous cluster key.
     pub old_key: NodeSet,
     /// Nodes whose frames are refused for a reason that an admin has to remove.

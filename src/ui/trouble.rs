@@ -3,6 +3,7 @@
 use core::fmt::{self, Display, Formatter};
 
 use crate::api::report::Health;
+use crate::base::NodeSet;
 
 macro_rules! troubles {
     ($($variant:ident, $name:literal, $health:ident, $meaning:literal;)*) => {
@@ -38,7 +39,7 @@ troubles! {
     DataDisk, "data-disk", Critical, "a data disk does not work";
     NotJoined, "not-joined", Critical, "this node has not joined the cluster";
     NoQuorum, "no-quorum", Critical, "there is no quorum";
-    ViewNotActive, "view-not-active", Critical, "a fence or a join is not complete";
+    ViewNotActive, "view-not-active", Critical, "the new view is not active";
     Mount, "mount", Critical, "a file system is not mounted";
     Lockspace, "lockspace", Critical, "a lockspace grants no locks";
     ServiceDown, "service-down", Critical, "a service is not running";
@@ -46,9 +47,10 @@ troubles! {
     Unfenced, "unfenced", Critical, "a file system has grown onto a disk without fencing";
     NodeOffline, "node-offline", Degraded, "a node is offline";
     PeerDisk, "peer-disk", Degraded, "a data disk does not work";
-    QuorumDisk, "quorum-disk", Degraded, "the quorum disk does not count";
+    QuorumDisk, "quorum-disk", Degraded, "the quorum disk is not usable";
     Score, "score", Degraded, "the heuristics fail";
     Network, "network", Degraded, "the clients' network fails";
+    HeartbeatPath, "heartbeat-path", Degraded, "one of two heartbeat networks fails";
     Paths, "paths", Degraded, "a data disk has paths that are not in use";
     Standby, "standby", Degraded, "a standby could not take over";
     ServiceFault, "service-fault", Degraded, "a service needs attention";
@@ -62,6 +64,69 @@ troubles! {
     RebootDue, "reboot-due", Degraded, "another version is installed";
 }
 
+impl Trouble {
+    /// A reason of this kind that counts after this time, and is about no particular thing.
+    pub const fn after(self, grace_ms: u64) -> Reason {
+        Reason { trouble: self, grace_ms, subjects: 1 }
+    }
+}
+
+/// A kind of trouble that some things have: its *subjects*. They are nodes, services or disks, by the kind.
+#[derive(Debug, Clone, Copy)]
+pub struct Reason {
+    /// The kind.
+    pub trouble: Trouble,
+    /// For how long a subject must have had it until it counts.
+    pub grace_ms: u64,
+    /// A bit for the index of each.
+    subjects: u64,
+}
+
+impl Reason {
+    /// The same about the service or the disk with this index, which is below 64.
+    #[must_use]
+    pub const fn of(self, index: usize) -> Reason {
+        Reason { subjects: 1 << index, ..self }
+    }
+
+    /// The same about these nodes.
+    #[must_use]
+    pub const fn of_nodes(self, nodes: NodeSet) -> Reason {
+        Reason { subjects: nodes.0, ..self }
+    }
+
+    /// The index of each subject, with a reason about it alone.
+    pub fn each(self) -> impl Iterator<Item = (usize, Reason)> {
+        (0..u64::BITS as usize).filter(move |index| self.subjects >> index & 1 == 1).map(move |it| (it, self.of(it)))
+    }
+}
+
+/// For each kind, a set of subjects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Subjects([u64; Trouble::ALL.len()]);
+
+impl Subjects {
+    /// None of any kind.
+    pub const NONE: Subjects = Subjects([0; _]);
+    /// All of every kind.
+    pub const ALL: Subjects = Subjects([u64::MAX; _]);
+
+    /// Adds those of a reason.
+    pub const fn insert(&mut self, reason: Reason) {
+        self.0[reason.trouble as usize] |= reason.subjects;
+    }
+
+    /// Is any subject of the reason among them?
+    pub const fn has(&self, reason: Reason) -> bool {
+        self.0[reason.trouble as usize] & reason.subjects != 0
+    }
+
+    /// The kinds that have a subject.
+    pub fn troubles(&self) -> Troubles {
+        Troubles(self.0.iter().rev().fold(0, |bits, subjects| bits << 1 | u32::from(*subjects != 0)))
+    }
+}
+
 /// A set of kinds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Troubles(u32);
@@ -69,8 +134,6 @@ pub struct Troubles(u32);
 impl Troubles {
     /// The empty set.
     pub const NONE: Troubles = Troubles(0);
-    /// All kinds.
-    pub const ALL: Troubles = Troubles((1 << Trouble::ALL.len()) - 1);
 
     /// Adds a kind. Returns whether it is new.
     pub fn insert(&mut self, trouble: Trouble) -> bool {
@@ -82,12 +145,6 @@ impl Troubles {
     /// Is the kind in the set?
     pub const fn contains(self, trouble: Trouble) -> bool {
         self.0 & 1 << trouble as u32 != 0
-    }
-
-    /// The kinds that are in both sets.
-    #[must_use]
-    pub const fn intersection(self, other: Troubles) -> Troubles {
-        Troubles(self.0 & other.0)
     }
 
     /// The kinds, the critical ones first.

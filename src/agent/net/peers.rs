@@ -9,7 +9,7 @@ use crate::cluster::Settings;
 use crate::config::Cluster;
 use crate::drv::net::udp::{self, Socket};
 use crate::drv::os::clock;
-use crate::wire::{Drops, Envelope, Key, Keys, Message, Opened, Sequences, Ungreeted, Verifier, seal, sender};
+use crate::wire::{self, Drops, Envelope, Key, Keys, Message, Opened, Sequences, Ungreeted, Verifier, seal, sender};
 
 /// The sockets of this node, and the state needed to sign and verify frames.
 pub struct Peers {
@@ -29,6 +29,8 @@ pub struct Peers {
     pub arrived: u64,
     suspect_ms: u64,
     signs: [Signs; NODES_MAX],
+    /// When each node was last heard on each network; 0 if never.
+    heard_ms: [[u64; NETWORKS_MAX]; NODES_MAX],
 }
 
 /// A socket cannot be bound.
@@ -84,6 +86,7 @@ impl Peers {
             arrived: 0,
             suspect_ms: cluster.timing.suspect_ms(),
             signs: [Signs::new(clock::boottime_ms()); NODES_MAX],
+            heard_ms: [[0; NETWORKS_MAX]; NODES_MAX],
         })
     }
 
@@ -177,6 +180,10 @@ impl Peers {
             return Some(None);
         }
         let opened = self.verifier.open(frame);
+        // Each frame comes on every network, and all but the first are refused after their signature was checked.
+        if let (Ok(_) | Err(wire::Refusal::Replay), Some(node)) = (&opened, claimed) {
+            self.heard_ms[node.index()][network] = now_ms;
+        }
         match (&opened, claimed) {
             (Ok(opened), _) => self.signs[opened.from.index()].accepted(now_ms),
             (Err(refusal), Some(node)) if is_its_own && node != self.me => {
@@ -190,6 +197,15 @@ impl Peers {
     /// The nodes whose frames are refused for a lasting reason.
     pub fn mismatches(&self, now_ms: u64) -> Mismatches {
         (0..NODES_MAX).filter_map(|index| NodeId::from_index(index).zip(self.signs[index].mismatch(now_ms))).collect()
+    }
+
+    /// The nodes that are heard on one network, and have been silent on another that they share with this node.
+    pub fn on_one_network(&self) -> NodeSet {
+        let lags = |node: &NodeId| {
+            let shared = &self.heard_ms[node.index()][..self.addresses[node.index()].len().min(self.sockets.len())];
+            shared.iter().any(|heard_ms| shared.iter().any(|other_ms| heard_ms + self.suspect_ms < *other_ms))
+        };
+        (0..NODES_MAX).filter_map(NodeId::from_index).filter(lags).collect()
     }
 
     /// Call this after each batch of frames. True during a flood of invalid frames.

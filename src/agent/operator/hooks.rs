@@ -25,15 +25,19 @@ use crate::config::hook::{Kind, Kinds};
 use crate::config::{Cluster, Hook};
 use crate::drv::os::{clock, program};
 use crate::heuristics::{Outcome, Output};
-use crate::ui::health::{self, Verdict};
+use crate::ui::health::Verdict;
 use crate::ui::level::kind_of;
 use crate::ui::messages::WithNames;
 use crate::ui::render::sentence;
+use crate::ui::trouble::Subjects;
 use crate::ui::{AgentEvent, Snapshot};
 
 /// Text passed to a hook program: the event description, or two digits and a space for each member.
 type Text = String<HOOK_TEXT_BYTES_MAX>;
 const _: () = assert!(HOOK_TEXT_BYTES_MAX >= 3 * NODES_MAX);
+
+/// A hook that has failed to take the health is tried again after this time. Pagers fail when networks do.
+const RETRY_MS: u64 = 30_000;
 
 /// A notification for a hook.
 struct Notification {
@@ -52,6 +56,36 @@ struct Notification {
     health: Health,
     /// Description of the event.
     text: Text,
+}
+
+impl Notification {
+    fn new(
+        snapshot: &Snapshot<'_>,
+        kind: Kind,
+        node: NodeId,
+        service: Option<ServiceId>,
+        text: fmt::Arguments<'_>,
+    ) -> Notification {
+        let view = snapshot.status.view.as_ref().map_or(ViewId::ZERO, |(view, _)| view.id);
+        let mut notification = Notification {
+            kind,
+            node,
+            // Fits, because names in the configuration have the same limit.
+            name: String::try_from(snapshot.name(node)).unwrap_or_default(),
+            service: String::new(),
+            view,
+            members: snapshot.members(),
+            clock_s: snapshot.agent.clock.unix_ms(snapshot.agent.now_ms).unwrap_or(0) / 1000,
+            health: snapshot.agent.lasting.troubles().health(),
+            text: Text::new(),
+        };
+        if let Some(service) = service {
+            let _ = write!(notification.service, "{}", WithNames(snapshot, service));
+        }
+        // An error means that the text was truncated.
+        let _ = Truncated(&mut notification.text).write_fmt(text);
+        notification
+    }
 }
 
 /// The result of a program run.
@@ -93,6 +127,10 @@ struct Runner {
     queue: Queue<Notification>,
     thread: Worker<Notification, Done>,
     busy: bool,
+    /// The reasons for bad health that it was last told; `None` if that has failed.
+    told: Option<Subjects>,
+    /// It is not told the health before this time.
+    retry_ms: u64,
 }
 
 /// The hook's name in log lines.
@@ -124,6 +162,8 @@ impl Hooks {
                 queue: Queue::new(),
                 thread: start(index, hook, cluster, me)?,
                 busy: false,
+                told: Some(Subjects::NONE),
+                retry_ms: 0,
             });
         }
         Ok(Hooks { hooks, me, committed: None, active: None })
@@ -133,10 +173,6 @@ impl Hooks {
     pub fn on_event(&mut self, snapshot: &Snapshot<'_>, entry: &Entry<AgentEvent>) {
         if self.hooks.is_empty() {
             return;
-        }
-        if let AgentEvent::Health(_) = entry.what {
-            // Unlike the entry, this names the nodes, disks and services.
-            return self.notify(snapshot, Kind::Health, self.me, None, format_args!("{}", Verdict(snapshot)));
         }
         let (service, of_service) = match entry.what {
             AgentEvent::Core(Trace::Service(event)) => (service_of(event), service_kind(event)),
@@ -217,6 +253,20 @@ impl Hooks {
         }
     }
 
+    /// Tells the health to each idle hook that knows another. It is never queued behind itself, so a slow hook gets the
+    /// present state and no outdated one.
+    pub fn on_health(&mut self, snapshot: &Snapshot<'_>) {
+        let (lasting, now_ms) = (snapshot.agent.lasting, snapshot.agent.now_ms);
+        for hook in self.hooks.iter_mut().filter(|hook| hook.on.has(Kind::Health) && hook.is_idle()) {
+            if now_ms >= hook.retry_ms && hook.told.replace(lasting) != Some(lasting) {
+                let verdict = Verdict(snapshot);
+                // What is pending is not worth a message.
+                let text: &dyn fmt::Display = if lasting == Subjects::NONE { &Health::Ok.as_str() } else { &verdict };
+                hook.push(Notification::new(snapshot, Kind::Health, self.me, None, format_args!("{text}")));
+            }
+        }
+    }
+
     /// Queues a notification for all hooks that subscribe to this kind.
     fn notify(
         &mut self,
@@ -227,33 +277,7 @@ impl Hooks {
         text: fmt::Arguments<'_>,
     ) {
         for hook in self.hooks.iter_mut().filter(|hook| hook.on.has(kind)) {
-            let (view, members) = snapshot
-                .status
-                .view
-                .as_ref()
-                .map_or((ViewId::ZERO, NodeSet::EMPTY), |(view, _)| (view.id, view.members));
-            let mut notification = Notification {
-                kind,
-                node,
-                // Fits, because names in the configuration have the same limit.
-                name: String::try_from(snapshot.name(node)).unwrap_or_default(),
-                service: String::new(),
-                view,
-                members,
-                clock_s: snapshot.agent.clock.unix_ms(snapshot.agent.now_ms).unwrap_or(0) / 1000,
-                health: health::counted(snapshot).health(),
-                text: Text::new(),
-            };
-            if let Some(service) = service {
-                let _ = write!(notification.service, "{}", WithNames(snapshot, service));
-            }
-            // An error means that the text was truncated.
-            let _ = Truncated(&mut notification.text).write_fmt(text);
-            let oldest = hook.queue.push(notification);
-            if let Some(oldest) = oldest.filter(|_| hook.queue.dropped == 1) {
-                let word = oldest.kind.as_str();
-                log::warn!("{hook}: too slow; {HOOK_QUEUE_MAX} events are waiting, dropping the oldest ({word})");
-            }
+            hook.push(Notification::new(snapshot, kind, node, service, text));
         }
     }
 
@@ -276,7 +300,7 @@ impl Hooks {
 
     /// True if all notifications have been delivered.
     pub fn are_idle(&self) -> bool {
-        self.hooks.iter().all(|hook| !hook.busy && hook.queue.waiting.is_empty())
+        self.hooks.iter().all(Runner::is_idle)
     }
 
     /// Wakes the task when a program has ended.
@@ -286,7 +310,25 @@ impl Hooks {
 }
 
 impl Runner {
+    fn is_idle(&self) -> bool {
+        !self.busy && self.queue.waiting.is_empty()
+    }
+
+    fn push(&mut self, notification: Notification) {
+        let Some(oldest) = self.queue.push(notification) else { return };
+        if oldest.kind == Kind::Health {
+            self.told = None;
+        }
+        if self.queue.dropped == 1 {
+            let word = oldest.kind.as_str();
+            log::warn!("{self}: too slow; {HOOK_QUEUE_MAX} events are waiting, dropping the oldest ({word})");
+        }
+    }
+
     fn report(&mut self, done: &Done) {
+        if done.kind == Kind::Health && done.outcome != Outcome::Good {
+            (self.told, self.retry_ms) = (None, clock::boottime_ms() + RETRY_MS);
+        }
         let (word, took_ms, timeout_ms) = (done.kind.as_str(), done.took_ms, self.timeout_ms);
         match done.outcome {
             Outcome::Good => log::info!("{self}: {word} done in {took_ms} ms"),

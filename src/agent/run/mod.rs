@@ -115,7 +115,7 @@ pub struct Agent {
     event_log: Box<EventLog>,
     hooks: Hooks,
     gossip: Box<Gossip>,
-    onsets: Onsets,
+    onsets: Box<Onsets>,
     /// When to next look at the health, and to gossip.
     health_ms: u64,
     /// The version that a command has said to be installed.
@@ -235,7 +235,7 @@ impl Agent {
             event_log: Box::new(EventLog::new()),
             hooks,
             gossip,
-            onsets: Onsets::NONE,
+            onsets: Box::new(Onsets::NONE),
             health_ms: now_ms,
             installed: None,
             left_file,

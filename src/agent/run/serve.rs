@@ -49,6 +49,7 @@ impl Agent {
             event_log,
             hooks,
             gossip,
+            onsets,
             cluster,
             configs,
             consoles,
@@ -65,7 +66,10 @@ impl Agent {
         let (emulated, started_ms, events_reported) = (self.emulated, self.started_ms, self.events_reported);
         let (started_cpu_ms, request_pending) = (self.started_cpu_ms, self.request_pending);
         let refused = configs.refused(now_ms).map(|(config, why)| (config, because(why)));
-        let (mut onsets, lasting, installed) = (self.onsets, self.onsets.lasting(), Cell::new(self.installed));
+        let (lasting, installed) = (Cell::new(onsets.lasting()), Cell::new(self.installed));
+        let troubles = onsets.lasting().troubles();
+        // A node that leaves no longer sees the faults, which is not their end.
+        let tells_health = !matches!(leaving, Leaving::Asking { .. } | Leaving::Gone);
         // The request accepted in this turn, with the node that it names.
         let accepted = Cell::new(None);
         let with_snapshot = |use_snapshot: &mut dyn FnMut(&Snapshot<'_>)| {
@@ -75,7 +79,7 @@ impl Agent {
                 cluster,
                 version: VERSION,
                 installed: installed.get(),
-                lasting,
+                lasting: lasting.get(),
                 now_ms,
                 clock: WallClock::read(),
                 uptime_ms: now_ms.saturating_sub(started_ms),
@@ -98,6 +102,7 @@ impl Agent {
                 leaving: leaving.info(),
                 request_pending: request_pending || accepted.get().is_some(),
                 departures: node.departures(),
+                on_one_network: machine.peers.on_one_network(),
                 failures: gossip.failures(),
                 versions: gossip.versions(),
                 old_key: node.settings().nodes.iter().filter(|peer| machine.peers.keys().is_behind(*peer)).collect(),
@@ -113,8 +118,15 @@ impl Agent {
         let mut news = None;
         if events_due || gate_line_due || health_due {
             with_snapshot(&mut |snapshot| {
-                onsets = onsets.after(snapshot);
-                news = health_due.then(|| News::of(snapshot));
+                if health_due {
+                    onsets.update(snapshot);
+                    lasting.set(onsets.lasting());
+                    news = Some(News::of(snapshot));
+                }
+                if health_due && tells_health {
+                    let agent = AgentInfo { lasting: lasting.get(), ..*snapshot.agent };
+                    hooks.on_health(&Snapshot { agent: &agent, ..*snapshot });
+                }
                 for entry in snapshot.traces.since(events_reported) {
                     logger::event(Level::of(&entry.what), sentence(snapshot, entry));
                     hooks.on_event(snapshot, entry);
@@ -203,10 +215,9 @@ impl Agent {
         consoles.put_lines();
         self.console_pending = consoles.flush();
         self.events_reported = self.event_log.ring().next_number();
-        (self.onsets, self.installed) = (onsets, installed.get());
-        // A node that leaves no longer sees the faults, which is not their end.
-        if onsets.lasting() != lasting && !matches!(self.leaving, Leaving::Asking { .. } | Leaving::Gone) {
-            self.event_log.record(now_ms, AgentEvent::Health(onsets.lasting()));
+        self.installed = installed.get();
+        if tells_health && lasting.get().troubles() != troubles {
+            self.event_log.record(now_ms, AgentEvent::Health(lasting.get().troubles()));
         }
         if let Some(news) = news {
             self.spread(now_ms, &news);
@@ -243,7 +254,10 @@ impl News {
             let mut known = agent.failures.iter().filter(|known| known.node == gone.node);
             known.any(|known| (known.incarnation, known.eviction.is_some()) >= (gone.incarnation, true))
         };
-        let evicted = agent.departures.iter().filter(|gone| gone.reason != DepartureReason::Left && !is_known(gone));
+        // A cold start evicts the last members of the cluster, however they have ended.
+        let is_witnessed = |gone: &Departure| status.gate_open.is_some_and(|opened| gone.view > opened);
+        let is_news = |gone: &&Departure| gone.reason != DepartureReason::Left && is_witnessed(gone) && !is_known(gone);
+        let evicted = agent.departures.iter().filter(is_news);
         let account = |gone: &Departure| NodeFailure {
             node: gone.node,
             incarnation: gone.incarnation,

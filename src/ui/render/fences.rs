@@ -8,8 +8,12 @@ use super::super::json::Json;
 use super::super::messages::{Age, Now, TIME_COLUMNS, When, WithNames};
 use super::super::snapshot::Snapshot;
 use super::super::wrap::Wrap;
+use crate::base::limits::NODES_MAX;
 use crate::base::{Account, NodeFailure, NodeSet};
-use crate::cluster::requests::{Departure, DepartureReason};
+use crate::cluster::requests::{DEPARTURES_MAX, Departure, DepartureReason};
+
+/// The clocks of nodes are believed if they differ by no more than this.
+const CLOCK_SKEW_S: u64 = 300;
 
 impl Display for WithNames<'_, DepartureReason> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -54,8 +58,18 @@ fn account_json<const N: usize>(key: &str, account: Option<Account<N>>, json: &m
 
 /// The line in `status`, if any node has failed.
 pub(super) fn status_line(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    let last = snapshot.agent.failures.iter().max_by_key(|failure| failure.time_s());
-    last.map_or(Ok(()), |failure| write_failure(snapshot, failure, out))
+    latest_failures(snapshot).last().map_or(Ok(()), |failure| write_failure(snapshot, failure, out))
+}
+
+/// The last failures of configured nodes, oldest first. Of many only the latest, so that they fit a console's buffer.
+fn latest_failures<'a>(snapshot: &Snapshot<'a>) -> impl Iterator<Item = &'a NodeFailure> + use<'a> {
+    let (agent, now_s) = (snapshot.agent, snapshot.agent.clock.unix_ms(snapshot.agent.now_ms).unwrap_or(0) / 1000);
+    let configured = agent.failures.iter().filter(|failure| agent.cluster.node(failure.node).is_some());
+    let mut all: heapless::Vec<_, NODES_MAX> = configured.collect();
+    // A time from a clock that is far ahead would hide all later failures.
+    all.sort_unstable_by_key(|it| (Some(it.time_s()).filter(|s| u64::from(*s) <= now_s + CLOCK_SKEW_S), it.node));
+    let skipped = all.len().saturating_sub(DEPARTURES_MAX);
+    all.into_iter().skip(skipped)
 }
 
 /// How long fencing took, or has taken so far.
@@ -85,7 +99,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
         writeln!(out, "No evictions known since this agent started.")?;
     }
     out.indent(4);
-    for failure in snapshot.agent.failures {
+    for failure in latest_failures(snapshot) {
         write_failure(snapshot, failure, out)?;
     }
     if snapshot.agent.departures.is_empty() && snapshot.agent.failures.is_empty() {

@@ -138,14 +138,13 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
 }
 
 fn health_json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
-    let counted = health::counted(snapshot);
-    json.text("state", counted.health().as_str())?;
+    json.text("state", health::counted(snapshot).health().as_str())?;
     json.list("reasons", |list| {
-        health::reasons(snapshot, &mut |trouble, _, clause| {
+        health::reasons(snapshot, &mut |reason, clause| {
             list.object("", |json| {
-                json.text("kind", trouble.as_str())?;
-                json.text("health", trouble.health().as_str())?;
-                json.flag("pending", !counted.contains(trouble))?;
+                json.text("kind", reason.trouble.as_str())?;
+                json.text("health", reason.trouble.health().as_str())?;
+                json.flag("pending", !snapshot.agent.lasting.has(reason))?;
                 json.text("text", clause)
             })
         })

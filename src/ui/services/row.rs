@@ -84,6 +84,11 @@ impl<'a> Row<'a> {
         &self.service.name
     }
 
+    /// Its position in the configuration.
+    pub fn index(&self) -> usize {
+        self.index
+    }
+
     /// The overview, unless the reports of other nodes may be outdated.
     fn current(&self) -> Option<&'a Overview<'a>> {
         self.overview.filter(|_| self.snapshot.status.quorate)

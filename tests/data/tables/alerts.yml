@@ -28,5 +28,11 @@ tests:
       - eval_time: 13m
         alertname: QuorateSilent
         exp_alerts:
-          - exp_labels: {severity: critical, file: /var/lib/node_exporter/quorate.prom, instance: a}
+          - exp_labels: {severity: warning, file: /var/lib/node_exporter/quorate.prom, instance: a}
             exp_annotations: {summary: "no agent answers on a; run `quorate check` there"}
+      - {eval_time: 3m, alertname: QuorateGone}
+      - eval_time: 5m
+        alertname: QuorateGone
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations: {summary: no node of the cluster reports}

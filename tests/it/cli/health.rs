@@ -5,10 +5,10 @@ use std::fs;
 use quorate::api::{Client, Reply, State as Progress};
 use quorate::base::directives::Verb;
 use quorate::base::service::{Obstacle, OnStuck, State};
-use quorate::base::{Incarnation, PrKey};
+use quorate::base::{Incarnation, NodeFailure, PrKey, Text};
 use quorate::cluster::status::Stage;
-use quorate::config::Hook;
 use quorate::config::hook::{Kind, Kinds};
+use quorate::config::{Address, Hook};
 use quorate::disk::NodeFlags;
 use quorate::ui::health::{Onsets, Verdict};
 use quorate::ui::{AgentInfo, Snapshot, answer};
@@ -16,19 +16,20 @@ use quorate::ui::{AgentInfo, Snapshot, answer};
 use super::service_texts::{CRASHED, DAMAGED, Edit, MISSING, World};
 use crate::support::lab::{Lab, tolerate_stalls};
 use crate::support::process::{wait_for, wait_until};
-use crate::support::scene::set;
+use crate::support::scene::{node, set};
 
 /// Looks at the world at this time. Returns the verdict.
 fn look(world: &World, onsets: &mut Onsets, now_ms: u64) -> String {
     world.with_snapshot(|snapshot| {
-        let agent = AgentInfo { now_ms, ..*snapshot.agent };
-        *onsets = onsets.after(&Snapshot { agent: &agent, ..*snapshot });
+        let failures = &[NodeFailure::of_reset(node(4), Incarnation(7), 0, Text::of(b""))];
+        let agent = AgentInfo { now_ms, failures, ..*snapshot.agent };
+        onsets.update(&Snapshot { agent: &agent, ..*snapshot });
         let agent = AgentInfo { lasting: onsets.lasting(), ..agent };
         Verdict(&Snapshot { agent: &agent, ..*snapshot }).to_string()
     })
 }
 
-/// In the sample, node 3 has last left, and node 4 was last fenced.
+/// Only node 4 is known to have failed.
 fn off(world: &mut World, id: usize) -> &mut World {
     world.and(|w| (w.status.nodes[id - 1].member, w.status.nodes[id - 1].alive) = (false, false))
 }
@@ -42,8 +43,8 @@ const STATES: &[(Edit, u64, &str)] = &[
     (|w| w.and(|w| w.status.disks[0].usable = false), 5, "critical: data disk /dev/sda does not work"),
     (|w| w.and(|w| w.status.gate_open = None), 120, "critical: this node has not joined the cluster"),
     (|w| w.and(|w| w.status.quorate = false), 15, "critical: there is no quorum"),
-    (|w| w.and(|w| w.status.stage = Stage::Committed), 15, "critical: a fence or a join is not complete"),
-    (|w| w.is(1, State::Starting), 120, "critical: service web is not running (starting)"),
+    (|w| w.and(|w| w.status.stage = Stage::Committed), 15, "critical: the new view is not active"),
+    (|w| w.is(1, State::Starting), 600, "critical: service web is not running (starting)"),
     (|w| w.is(1, State::Stopped), 120, "critical: service web is not running (waiting)"),
     (
         |w| w.unable(1, DAMAGED).unable(2, DAMAGED).unable(3, DAMAGED),
@@ -54,12 +55,11 @@ const STATES: &[(Edit, u64, &str)] = &[
     (|w| w.and(|w| w.status.nodes[1].returned_keys = set(&[4])), 5, "critical: a fenced node may have written"),
     (|w| off(w, 4), 0, "degraded: my-vm4 is offline"),
     (|w| off(w, 3), 600, "degraded: my-vm3 is offline"),
-    (|w| off(w, 5), 600, "degraded: my-vm5 is offline"),
-    (|w| off(off(w, 3), 4), 0, "degraded: my-vm3, my-vm4 are offline"),
+    (|w| off(off(w, 3), 5), 600, "degraded: my-vm3, my-vm5 are offline"),
     (|w| w.and(|w| w.status.nodes[2].alive = false), 5, "degraded: my-vm3 is offline"),
     (|w| lacks(w, NodeFlags::GATE_OPEN | NodeFlags::QDISK_OK), 600, "degraded: my-vm5 is offline"),
     (|w| lacks(w, NodeFlags::DATA_OK), 5, "degraded: a data disk does not work on my-vm5"),
-    (|w| lacks(w, NodeFlags::QDISK_OK), 5, "degraded: the quorum disk does not count on my-vm5"),
+    (|w| lacks(w, NodeFlags::QDISK_OK), 5, "degraded: the quorum disk is not usable on my-vm5"),
     (|w| lacks(w, NodeFlags::SCORE_OK), 30, "degraded: the heuristics fail on my-vm5"),
     (|w| w.unable(2, MISSING), 5, "degraded: service web cannot fail over to my-vm2"),
     (
@@ -69,7 +69,7 @@ const STATES: &[(Edit, u64, &str)] = &[
     ),
     (|w| w.agreed(Verb::Drain, Some(2)), 600, "degraded: service web cannot fail over to my-vm2"),
     (|w| w.agreed(Verb::Freeze, None), 600, "degraded: service web is frozen"),
-    (|w| w.and(|w| w.report(1).failure = Some(CRASHED)), 0, "degraded: service web has failed on my-vm1"),
+    (|w| w.and(|w| w.report(1).failure = Some(CRASHED)), 0, "degraded: service web has failed recently on my-vm1"),
     (
         |w| w.and(|w| w.status.disks[0].keys.push(PrKey(0x1234)).unwrap()),
         5,
@@ -110,6 +110,16 @@ fn a_reason_counts_until_it_is_gone_and_then_has_its_grace_time_again() {
     assert_eq!(after(joins, 1000), "degraded: my-vm4 is offline");
     assert_eq!(after(|w| w.and(|w| w.status.nodes[3].flags = w.status.nodes[0].flags), 2000), "ok");
     assert_eq!(after(|w| off(w, 3), 700_000), "ok, unless this lasts: my-vm3 is offline");
+}
+
+#[test]
+fn each_subject_has_a_grace_time_of_its_own() {
+    let (mut world, mut onsets) = (World::new(), Onsets::NONE);
+    look(off(&mut world, 2), &mut onsets, 0);
+    look(off(&mut world, 3), &mut onsets, 400_000);
+    world.status.nodes[1] = World::new().status.nodes[1].clone();
+    assert_eq!(look(&world, &mut onsets, 800_000), "ok, unless this lasts: my-vm3 is offline");
+    assert_eq!(look(off(&mut world, 4), &mut onsets, 801_000), "degraded: my-vm4 is offline");
 }
 
 #[test]
@@ -163,9 +173,17 @@ fn hook_gauge_and_check_tell_a_death_and_not_a_leave() {
     drop(agents.pop());
     assert_eq!(check(3).0, Some(2), "an agent that has died");
     wait_check(1, "QUORATE WARNING - my-vm3 is offline | ");
-    let _third = lab.start(3);
+    agents.push(lab.start(3));
     let lines = || fs::read_to_string(&told).unwrap_or_default();
     wait_for("the hook", || (lines() == "degraded: my-vm3 is offline\nok\n").then_some(()).ok_or(lines()));
+
+    // A second death is news, although it is of the same kind.
+    for want in ["ok\ndegraded: my-vm3 is offline\n", "degraded: my-vm2, my-vm3 are offline\n"] {
+        drop(agents.pop());
+        wait_for(want, || lines().ends_with(want).then_some(()).ok_or(lines()));
+    }
+    agents.extend([lab.start(2), lab.start(3)]);
+    wait_check(0, "QUORATE OK - all nodes");
 
     assert_eq!(lab.quorate(1, &["system", "upgraded"]).0, Some(0));
     let reply: Reply = Client::new(Some(&lab.socket(1))).query("installed 9.9.9").unwrap();
@@ -175,4 +193,25 @@ fn hook_gauge_and_check_tell_a_death_and_not_a_leave() {
         "QUORATE OK - unless this lasts: this node runs quorate 0.1.0 until its next boot; 9.9.9 is installed",
     );
     assert_eq!(lab.quorate(1, &["check", "--mistake"]).0, Some(3));
+}
+
+#[test]
+fn a_dead_second_network_is_told_until_the_hook_has_taken_it() {
+    let mut lab = Lab::new("health-network", 2, |cluster| {
+        tolerate_stalls(cluster);
+        for node in &mut cluster.nodes {
+            // No machine has an address of this network (RFC 5737).
+            let second = Address { ip: [192, 0, 2, node.id.get()].into(), prefix: 24, ..node.addresses[0] };
+            node.addresses.push(second).unwrap();
+        }
+    });
+    let script = format!("/bin/sh\0-c\0echo $QUORATE_TEXT; ! mkdir {}/$QUORATE_SELF", lab.dir.display());
+    let hook = Hook { on: Kinds::NONE.with(Kind::Health), command: script[..].try_into().unwrap(), timeout_ms: 60_000 };
+    lab.cluster.hooks.push(hook).unwrap();
+    lab.write_config("config", &lab.cluster);
+    let mut agents = lab.start_all();
+    for end in ["health failed with exit code 1", "health done"] {
+        agents[0].wait_line(end);
+        agents[0].wait_line("hook[1]: degraded: one of two heartbeat networks fails on my-vm2");
+    }
 }
