@@ -22,7 +22,8 @@ use crate::cluster::event::Op;
 use crate::cluster::trace::ServiceEvent;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
-/// Pause after this node has given a service up. It doubles each time, up to 320 s.
+/// Pause after this node has given a service up. It doubles with each one that has run out, up to 320 s. So no
+/// pause is much longer than the trouble before it.
 const PAUSE_MS: u32 = 5_000;
 const DOUBLINGS_MAX: u8 = 6;
 
@@ -78,19 +79,27 @@ struct History {
     restarts: u16,
     window_end_ms: u64,
     give_ups: u8,
+    /// The pauses that have run out, up to `DOUBLINGS_MAX`.
+    doublings: u8,
     /// Why the service was given up, and when the pause ends; `u64::MAX` until it has begun.
     pause: Option<(Failure, u64)>,
 }
 
 impl History {
     fn pause_ms(&self) -> u32 {
-        PAUSE_MS << self.give_ups.saturating_sub(1).min(DOUBLINGS_MAX)
+        PAUSE_MS << self.doublings
     }
 
     /// A pause begins after the stop. Otherwise a slow stop would use it up, and the service would never move.
     fn begin_pause(&mut self, now_ms: u64) {
         let end_ms = now_ms + u64::from(self.pause_ms());
         self.pause = self.pause.map(|(failure, before_ms)| (failure, before_ms.min(end_ms)));
+    }
+
+    fn end_pause_if_due(&mut self, now_ms: u64) {
+        if self.pause.take_if(|(_, end_ms)| now_ms >= *end_ms).is_some() {
+            self.doublings = DOUBLINGS_MAX.min(self.doublings + 1);
+        }
     }
 }
 
@@ -367,11 +376,11 @@ impl Instance {
         self.take_outcome(has_successor, cx, effects);
         self.complete(cx, effects);
         if matches!(self.state, State::Stopped | State::Found | State::Starting) {
-            self.history.pause.take_if(|(_, end_ms)| cx.now_ms >= *end_ms);
+            self.history.end_pause_if_due(cx.now_ms);
         }
         if (duty, self.state) == (Duty::StandBy, State::Stopped) && self.has_lasted_a_window(cx) {
             // An old failure bars no fail-over to this node. One give-up stays, to bar a fail-back.
-            (self.history.last, self.history.give_ups) = (None, self.history.give_ups.min(1));
+            self.history = History { last: None, give_ups: self.history.give_ups.min(1), doublings: 0, ..self.history };
         }
         let report = self.report(node_obstacle, cx.now_ms);
         let (is_fit, is_certain) = (report.obstacle.is_none(), report.is_certain());

@@ -397,6 +397,7 @@ macro_rules! each_directed_scenario {
             place_pauses_grow,
             place_old_failures_delay_no_failover,
             place_last_node_does_not_pause_after_a_crash,
+            place_crashes_do_not_lengthen_a_pause,
             place_partly_started_service_moves_to_a_node_that_returns,
             place_failed_start_keeps_the_earlier_resources,
             s2_stray_is_stopped_once_and_the_owner_never,

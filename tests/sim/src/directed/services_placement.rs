@@ -200,6 +200,19 @@ pub(super) fn place_last_node_does_not_pause_after_a_crash() {
     assert_eq!((times(&world, Start, DAEMON).len(), times(&world, Start, MOUNT).len()), (7, 1));
 }
 
+/// The first failed start is repeated soon, however often the daemon has crashed before.
+pub(super) fn place_crashes_do_not_lengthen_a_pause() {
+    let mut world = running(&[web(&[2])]);
+    for _ in 0..10 {
+        world.end_resource(DAEMON);
+        wait(&mut world, 4 * S);
+    }
+    world.add_defect(Defect::Fails(Start), set(&[2]), DAEMON, 4 * S);
+    world.end_resource(DAEMON);
+    wait(&mut world, 15 * S);
+    assert_eq!((times(&world, Start, DAEMON).len(), world.holders_of(DAEMON)), (13, set(&[2])));
+}
+
 /// A node on which the service has failed long ago takes it at once.
 pub(super) fn place_old_failures_delay_no_failover() {
     let mut world = booting(Options::calm(3, true), &[web(&[3, 2])]);
