@@ -1,8 +1,15 @@
 //! A program with the actions and exit codes of an init script (LSB Core 5.0, 22.2).
 
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
 use super::context::Context;
 use super::script::{Script, Status};
 use crate::base::service::Fault;
+
+/// The system's own directories of programs. No service mounts anything there.
+const OWN_DIRECTORIES: [&str; 6] =
+    ["/etc/init.d", "/etc/rc.d/init.d", "/usr/bin", "/usr/sbin", "/usr/local/bin", "/usr/local/sbin"];
 
 /// Path and arguments, separated by NULs.
 pub struct Program<'a>(pub &'a str);
@@ -26,5 +33,12 @@ impl Script for Program<'_> {
             Err(Fault::Exit(3)) => Status::Stopped,
             Err(fault) => Status::Unknown(fault),
         }
+    }
+
+    fn is_missing(&self) -> bool {
+        let path = Path::new(self.0.split('\0').next().unwrap_or_default());
+        // A link has all permissions, and may lead to a file system that only the owner has mounted.
+        let may_run = path.symlink_metadata().is_ok_and(|file| file.permissions().mode() & 0o111 != 0);
+        !may_run && OWN_DIRECTORIES.iter().any(|own| path.parent() == Some(Path::new(own)))
     }
 }

@@ -41,6 +41,17 @@ fn a_program_speaks_the_codes_of_an_init_script() {
 }
 
 #[test]
+fn no_earlier_resource_will_provide_a_program_of_the_system() {
+    isolated(|| {
+        let mut rig = Rig::new(Kind::Program(text("/usr/local/sbin/init")));
+        rig.task.dependent = true;
+        rig.expect(Probe, Failed(NotInstalled));
+        sh("ln -s /srv/shared/init /usr/local/sbin/init");
+        rig.expect(Probe, Done);
+    });
+}
+
+#[test]
 fn a_resource_agent_gets_its_environment_and_speaks_its_codes() {
     isolated(|| {
         let mut rig =
