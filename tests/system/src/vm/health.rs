@@ -55,7 +55,7 @@ pub const TRIALS: [(&str, Trial); 11] = [
     ("fenced", fenced),
     ("reset-by-hand", reset_by_hand),
     ("cut-off", cut_off),
-    ("key-removed", key_removed),
+    ("low-score", low_score),
     ("disk-fault", disk_fault),
 ];
 
@@ -63,6 +63,7 @@ pub const TRIALS: [(&str, Trial); 11] = [
 pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     let mut config = Config::load_with_services("five-node", MORE)?.first_nodes(3);
     config.cluster.key = [7; 32];
+    config.cluster.qdisk.iter_mut().for_each(|qdisk| qdisk.reboot_on_low_score = true);
     let extras = Extras::default().with_program("bin/busybox", File::new("/bin/busybox")).with_script("bin/tell", HOOK);
     let adapt = |options| LabOptions { extras, pstore: true, ..options };
     run.watch(run.target.suit(config).0, adapt, |watch| {
@@ -166,6 +167,7 @@ fn reset(story: &mut Story, watch: &Watch<'_>, id: u8, cause: &str, act: &dyn Fn
     act()?;
     watch.rebooted(id, &marks)?;
     watch.lab.heal();
+    watch.lab.drop_pings(&[]);
     watch.lab.set_path(&[id], Which::Data, Path::Good)?;
     let line = same_story(story, watch, &format!("my-vm{id} reset itself at "), cause)?;
     story.figure(line);
@@ -186,15 +188,11 @@ fn cut_off(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     reset(story, watch, 2, "lost contact", &|| watch.lab.split(&[&[1, 3], &[2]]))
 }
 
-fn key_removed(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
-    let id = if watch.holder()? == 3 { 2 } else { 3 };
-    let out = "sg_persist --no-inquiry $data --out";
-    let preempt = format!(
-        "{out} --register --param-sark=0x1234 && {out} --preempt --param-rk=0x1234 --param-sark={:#x} \
-         --prout-type=5 && {out} --register --param-rk=0x1234",
-        watch.keys()?[&id]
-    );
-    reset(story, watch, id, "key is gone", &|| watch.lab.observe(&preempt).map(drop))
+fn low_score(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
+    reset(story, watch, 3, "reboot_on_low_score is set", &|| {
+        watch.lab.drop_pings(&[3]);
+        Ok(())
+    })
 }
 
 fn disk_fault(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
