@@ -30,9 +30,14 @@ name = "web"
 nodes = ["my-vm3", "my-vm2"]
 restart_window_ms = 30000
 [[service.resource]]
-kind = "address"
-address = "10.0.0.50/24"
+kind = "program"
+program = "/bin/web"
 "#;
+
+/// An init script. A program may write to the disks, so a disk fault under it costs a reset.
+const WEB: &str = "#!/bin/busybox sh
+case $1 in start) : >/run/web ;; stop) /bin/busybox rm -f /run/web ;; *) [ -e /run/web ] || exit 3 ;; esac
+";
 
 /// Prints the hook's verdict, the exit code of the check, the gauge, and the kinds of reasons.
 const HOOK: &str = r#"#!/bin/busybox sh
@@ -48,7 +53,7 @@ type Trial = fn(&mut Story, &Watch<'_>) -> Result<()>;
 pub const TRIALS: [(&str, Trial); 11] = [
     ("clean-reboot", clean_reboot),
     ("qdisk-hangs", |story, watch| fault(story, watch, (&NODES, Which::Qdisk, Path::Hang), "degraded", "quorum-disk")),
-    ("peer-disk-gone", |story, watch| fault(story, watch, (&[2], Which::Data, Path::Gone), "degraded", "peer-disk")),
+    ("peer-disk-gone", standby_disk_gone),
     ("data-hangs", |story, watch| fault(story, watch, (&NODES, Which::Data, Path::Hang), "critical", "data-disk")),
     ("foreign-key", foreign_key),
     ("no-quorum", no_quorum),
@@ -65,6 +70,7 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     config.cluster.key = [7; 32];
     config.cluster.qdisk.iter_mut().for_each(|qdisk| qdisk.reboot_on_low_score = true);
     let extras = Extras::default().with_program("bin/busybox", File::new("/bin/busybox")).with_script("bin/tell", HOOK);
+    let extras = extras.with_script("bin/web", WEB);
     let adapt = |options| LabOptions { extras, pstore: true, ..options };
     run.watch(run.target.suit(config).0, adapt, |watch| {
         story.step("the nodes boot", |_| healthy(watch))?;
@@ -123,6 +129,16 @@ fn fault(story: &mut Story, watch: &Watch<'_>, path: (&[u8], Which, Path), healt
     told(story, watch, &marks, health, kind)?;
     watch.lab.set_path(nodes, disk, Path::Good)?;
     watch.check_no_reset_except(&[], &marks)
+}
+
+/// The owner of the service and its standby.
+fn roles(watch: &Watch<'_>) -> Result<(u8, u8)> {
+    let services = watch.lab.report(1, "services", ANSWER_WITHIN)?;
+    Ok(if services["services"][0]["owner"] == "my-vm2" { (2, 3) } else { (3, 2) })
+}
+
+fn standby_disk_gone(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
+    fault(story, watch, (&[roles(watch)?.1], Which::Data, Path::Gone), "degraded", "peer-disk")
 }
 
 fn foreign_key(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
@@ -196,8 +212,7 @@ fn low_score(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
 }
 
 fn disk_fault(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
-    let services = watch.lab.report(1, "services", ANSWER_WITHIN)?;
-    let id = if services["services"][0]["owner"] == "my-vm2" { 2 } else { 3 };
+    let (id, _) = roles(watch)?;
     reset(story, watch, id, "a disk has failed under service web", &|| {
         watch.lab.set_path(&[id], Which::Data, Path::Gone)
     })
