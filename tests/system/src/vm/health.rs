@@ -11,7 +11,7 @@ use quorate_lab::story::Story;
 use quorate_lab::vm::lab::{LabOptions, Which};
 use quorate_lab::vm::relay::Path;
 use quorate_lab::wait;
-use quorate_lab::watch::{Marks, Watch};
+use quorate_lab::watch::{Marks, RESETS, Watch};
 use xtask::image::extras::Extras;
 
 use super::Run;
@@ -184,7 +184,6 @@ fn reset(story: &mut Story, watch: &Watch<'_>, id: u8, cause: &str, act: &dyn Fn
     watch.rebooted(id, &marks)?;
     watch.lab.heal();
     watch.lab.drop_pings(&[]);
-    watch.lab.set_path(&[id], Which::Data, Path::Good)?;
     let line = same_story(story, watch, &format!("my-vm{id} reset itself at "), cause)?;
     story.figure(line);
     ensure!(!watch.printed(1, &marks)?.contains("told critical") || cause.contains("disk"), "FALSE ALARM on node 1");
@@ -214,6 +213,10 @@ fn low_score(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
 fn disk_fault(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let (id, _) = roles(watch)?;
     reset(story, watch, id, "a disk has failed under service web", &|| {
-        watch.lab.set_path(&[id], Which::Data, Path::Gone)
+        let marks = watch.marks();
+        watch.lab.set_path(&[id], Which::Data, Path::Gone)?;
+        // The kernel of the next boot has to find the disk.
+        watch.wait_for_line(id, RESETS, &marks, TOLD_WITHIN)?;
+        watch.lab.set_path(&[id], Which::Data, Path::Good)
     })
 }
