@@ -29,6 +29,10 @@ pub struct Startup {
     was_stalled: bool,
     /// Sequence of this node's slot as last read.
     slot_sequence: Option<u64>,
+    /// The highest sequence that any read has shown.
+    slot_sequence_max: Option<u64>,
+    /// When the slot last changed, in either direction.
+    slot_changed_ms: Option<u64>,
 }
 
 impl Startup {
@@ -40,7 +44,8 @@ impl Startup {
 
     /// Does another machine seem to run as this node right now?
     pub fn clone_suspected(&self, cx: &Cx) -> bool {
-        let recent = self.signs_ms.is_some_and(|(_, last_ms)| cx.now_ms <= last_ms + cx.suspect_ms());
+        let last_ms = self.signs_ms.map(|(_, last_ms)| last_ms).max(self.slot_changed_ms);
+        let recent = last_ms.is_some_and(|last_ms| cx.now_ms <= last_ms + cx.suspect_ms());
         recent || self.clone_proven()
     }
 
@@ -94,16 +99,20 @@ impl Startup {
         }
     }
 
-    /// Records a read of this node's slot. Before this node has an incarnation, only a clone can change the slot.
+    /// Records a read of this node's slot. Before this node has an incarnation, only a clone can change the slot. But a
+    /// disk that returns an old and a new copy by turns looks the same, so only a new write counts towards the proof.
     pub fn record_own_slot(&mut self, cx: &Cx, own: &SlotRead, step: &mut Step<'_>) {
         if cx.has_incarnation() {
             return;
         }
         let sequence = own.valid().map(|slot| slot.sequence);
         if self.slot_sequence.is_some() && sequence.is_some() && sequence != self.slot_sequence {
-            self.record_sign(cx, cx.now_ms, step);
+            self.slot_changed_ms = Some(cx.now_ms);
+            if sequence > self.slot_sequence_max {
+                self.record_sign(cx, cx.now_ms, step);
+            }
         }
-        self.slot_sequence = sequence;
+        (self.slot_sequence, self.slot_sequence_max) = (sequence, sequence.max(self.slot_sequence_max));
     }
 
     fn record_sign(&mut self, cx: &Cx, at_ms: u64, step: &mut Step<'_>) {
@@ -137,5 +146,20 @@ mod tests {
             Step::of_test(0, |step| startup.record_sign(&cx, at_ms, step));
         }
         assert!(!startup.clone_proven());
+    }
+
+    #[test]
+    fn a_slot_that_goes_back_and_forth_is_suspect_and_proves_no_clone() {
+        for (period, is_proof) in [(2, false), (u64::MAX, true)] {
+            let (mut cx, mut startup) = (Cx::of_test(2), Startup::default());
+            cx.incarnation = crate::base::Incarnation::NONE;
+            for read in 0..2 * CLONE_PROOF_MS / 500 {
+                cx.now_ms = 500 * read;
+                let slot = crate::disk::Slot::blank(cx.settings.cluster, cx.me());
+                let own = SlotRead::Valid(crate::disk::Slot { sequence: read % period, ..slot });
+                Step::of_test(0, |step| startup.record_own_slot(&cx, &own, step));
+            }
+            assert_eq!((startup.clone_suspected(&cx), startup.clone_proven()), (true, is_proof));
+        }
     }
 }
