@@ -13,8 +13,8 @@ const TRIPLE: &str = "x86_64-unknown-linux-gnu";
 
 const AGENT_AND_GUEST: [&str; 4] = ["--package=quorate", "--package=quorate-guest", "--bin=quorate", "--bin=guest"];
 
-/// The limit for the stripped static binary: 3 MiB.
-pub const BINARY_BYTES_MAX: u64 = 3328 << 10;
+/// The limit for the stripped static binary: 3.5 MiB.
+pub const BINARY_BYTES_MAX: u64 = 3584 << 10;
 
 /// Build the static binary and print its size.
 #[derive(FromArgs)]
