@@ -11,7 +11,7 @@ pub trait Report: DeserializeOwned {
     const COMMAND: &'static str;
 }
 
-/// What an operator has asked for is no reason for bad health until it has lasted this long: the time of a reboot.
+/// The grace time of planned work, such as a drain or a clean leave. It covers a reboot.
 pub const PLANNED_MS: u64 = 600_000;
 
 /// The verdict on a cluster. Its number is the value of the gauge, and the exit code of `quorate check`.

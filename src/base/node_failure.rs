@@ -18,7 +18,7 @@ pub struct NodeFailure {
     pub eviction: Option<Account<{ 2 * NAME_BYTES_MAX }>>,
 }
 
-/// What one side tells of a failure.
+/// The time and cause of a failure, according to the node or to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Account<const N: usize> {
     /// Seconds since 1970 by the clock of the teller; 0 if that was not set.
@@ -33,8 +33,8 @@ impl NodeFailure {
         NodeFailure { node, incarnation, last_words: Some(Account { time_s, cause }), eviction: None }
     }
 
-    /// What two records about one node know of its latest failure. Neither their order nor a repetition matters, so
-    /// all nodes come to the same record.
+    /// Merges two records about one node; the later incarnation wins. Order and repetition do not matter, so all
+    /// nodes converge on the same record.
     #[must_use]
     pub fn merged(self, other: NodeFailure) -> NodeFailure {
         if self.incarnation != other.incarnation {

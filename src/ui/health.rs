@@ -74,7 +74,7 @@ fn fence_ms(snapshot: &Snapshot<'_>) -> u64 {
     timing.suspect_ms() + u64::from(timing.fence_timeout_ms) + u64::from(drain_ms) + lease_ms
 }
 
-/// What keeps this node from using the shared storage.
+/// The reasons why this node cannot use the shared storage.
 fn storage(snapshot: &Snapshot<'_>, emit: Emit<'_>) -> fmt::Result {
     let (status, agent) = (snapshot.status, snapshot.agent);
     for (index, _) in (0..).zip(&status.disks).filter(|(_, disk)| !disk.usable) {
@@ -178,7 +178,7 @@ fn absent_nodes(snapshot: &Snapshot<'_>, emit: Emit<'_>) -> fmt::Result {
     Ok(())
 }
 
-/// What this node and the other members report about themselves in their heartbeats.
+/// The faults that members, including this node, report in their heartbeats.
 fn impaired_nodes(snapshot: &Snapshot<'_>, emit: Emit<'_>) -> fmt::Result {
     let status = snapshot.status;
     let mut tell = |trouble: Trouble, grace_ms: u64, has_it: &dyn Fn(&NodeStatus) -> bool| {

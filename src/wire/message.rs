@@ -175,7 +175,7 @@ pub enum Message {
         /// The sender may be paused at any time until this many ms from now.
         pause_ms: u32,
     },
-    /// What people may want to know of the sender. Sent when it changes, and repeated.
+    /// Information about the sender, for display only. Sent when it changes, and repeated.
     About {
         /// The version of its agent.
         version: Version,

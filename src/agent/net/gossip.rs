@@ -1,5 +1,5 @@
-//! What nodes tell each other only for people to read: their versions, and the last failure of each node. The core
-//! never sees it, and a lost frame only delays it.
+//! Exchanges the version and the last failure of each node, for display only. The core never sees this data, and a
+//! lost frame only delays it.
 //!
 //! Each node announces a checksum of its records, and sends its records to the peers whose checksum differs. Since all
 //! merge them alike, they end up with the same ones.

@@ -260,7 +260,7 @@ impl Hooks {
         for hook in self.hooks.iter_mut().filter(|hook| hook.on.has(Kind::Health) && hook.is_idle()) {
             if now_ms >= hook.retry_ms && hook.told.replace(lasting) != Some(lasting) {
                 let verdict = Verdict(snapshot);
-                // What is pending is not worth a message.
+                // Pending reasons would make a recovery read like a fault.
                 let text: &dyn fmt::Display = if lasting == Subjects::NONE { &Health::Ok.as_str() } else { &verdict };
                 hook.push(Notification::new(snapshot, Kind::Health, self.me, None, format_args!("{text}")));
             }

@@ -90,7 +90,7 @@ pub struct Setup {
     pub workload: bool,
     /// Path of the agent's socket.
     pub socket: PathBuf,
-    /// What this machine has saved at its last reset.
+    /// The reason for this machine's last reset, if pstore has it.
     pub last_words: Option<NodeFailure>,
 }
 

@@ -239,7 +239,7 @@ impl Agent {
     }
 }
 
-/// What the gossip takes from a snapshot.
+/// The input of the gossip, taken from a snapshot.
 struct News {
     /// The peers that are heard.
     peers: NodeSet,

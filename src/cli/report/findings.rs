@@ -1,8 +1,8 @@
-//! What a report has of one machine.
+//! One machine's part of a report.
 
 use std::collections::BTreeMap;
 
-/// What was collected on one machine.
+/// The files that were collected on one machine.
 #[derive(Default)]
 pub struct Findings {
     /// Its host name, fit to be the name of a directory.
