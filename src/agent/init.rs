@@ -19,6 +19,7 @@ use super::workload::gate::{self, StaleBoot};
 use crate::api::{Exit, socket};
 use crate::base::NodeId;
 use crate::config::{Cluster, Node, blob};
+use crate::drv::disk::claim::Claim;
 use crate::drv::net::rtnetlink;
 use crate::drv::os::{boot, clock, lock_file, process, program, pstore, reset};
 use crate::drv::sys;
@@ -95,6 +96,10 @@ impl fmt::Display for CannotStart {
             CannotStart::Lock(why) => {
                 write!(f, "cannot lock {}: {why}; it needs root and a writable /run", gate::AGENT_LOCK)
             }
+            CannotStart::Stale(why @ StaleBoot::Busy(_)) => {
+                write!(f, "{why}; end that and start the agent again, or reboot")
+            }
+            CannotStart::Stale(why @ StaleBoot::Left(_)) => write!(f, "{why}; reboot the machine to join again"),
             CannotStart::Stale(why) => write!(f, "{why}; reset the machine before it joins again"),
             CannotStart::Cancelled => f.write_str("its start was cancelled; `systemctl start quorate` repeats it"),
         }
@@ -159,7 +164,7 @@ fn daemon(options: &AgentCommand) -> CannotStart {
             lock_machine()?;
             sys::survive_hangup();
         }
-        let boot_id = check_boot(options.emulate.is_some())?;
+        let (boot_id, claims) = check_boot(options.emulate.is_some())?;
         // The agent leaves its working directory.
         let path = std::path::absolute(&options.config).map_err(CannotStart::Runtime)?;
         starting = options.early.then(|| Starting::detach(options)).transpose().map_err(CannotStart::Runtime)?;
@@ -188,6 +193,7 @@ fn daemon(options: &AgentCommand) -> CannotStart {
             workload: !options.no_workload && !options.early,
             socket: socket::path(&options.socket),
             last_words,
+            claims,
         };
         write_pid(options.pid_file.as_deref())?;
         let name = node_name(&setup.cluster, node);
@@ -241,7 +247,7 @@ pub fn first_process() -> ! {
     }
     let boot_id = loop {
         match check_boot(false) {
-            Ok(boot_id) => break boot_id,
+            Ok((boot_id, _)) => break boot_id,
             Err(error) => log_and_wait(&error, &mut consoles),
         }
     };
@@ -253,7 +259,8 @@ pub fn first_process() -> ! {
     loop {
         let started = configure(&mut consoles).and_then(|(cluster, node)| {
             let (socket, last_words) = (socket::path(socket::NAME), pstore::last_words(cluster.id, true));
-            let setup = Setup { cluster, node, boot_id, emulate: None, workload: true, socket, last_words };
+            let setup =
+                Setup { cluster, node, boot_id, emulate: None, workload: true, socket, last_words, claims: Vec::new() };
             watchdog::suit(&setup.cluster).map_err(CannotStart::Watchdog)?;
             consoles.rename(node_name(&setup.cluster, setup.node));
             Agent::start(setup, std::mem::replace(&mut consoles, Consoles::none())).map_err(CannotStart::Runtime)
@@ -382,19 +389,19 @@ fn lock_machine() -> Result<(), CannotStart> {
     lock.map(std::mem::forget).ok_or(CannotStart::Running)
 }
 
-/// The boot id. Resets the machine if the gate was already opened in this boot. In emulation every process counts as a
-/// boot.
-fn check_boot(emulate: bool) -> Result<u128, CannotStart> {
+/// The boot id, and the claims of `gate::check_boot`. Resets the machine if an agent has died with its gate open. In
+/// emulation every process counts as a boot.
+fn check_boot(emulate: bool) -> Result<(u128, Vec<Claim>), CannotStart> {
     if emulate {
-        return Ok(u128::from(clock::random_u64()));
+        return Ok((u128::from(clock::random_u64()), Vec::new()));
     }
     let boot_id = clock::boot_id().ok_or_else(|| {
         CannotStart::Runtime(std::io::Error::other("cannot read /proc/sys/kernel/random/boot_id; is /proc mounted?"))
     })?;
     match gate::check_boot(boot_id) {
-        Ok(()) => Ok(boot_id),
+        Ok(claims) => Ok((boot_id, claims)),
         // Harmless, because no key of this node is registered any more.
-        Err(stale @ StaleBoot::Left) => Err(CannotStart::Stale(stale)),
+        Err(stale @ (StaleBoot::Left(_) | StaleBoot::Busy(_))) => Err(CannotStart::Stale(stale)),
         Err(stale) => reset::self_fence_with(Exit::StaleBoot.into(), format_args!("{}", CannotStart::Stale(stale))),
     }
 }

@@ -6,7 +6,8 @@ use heapless::Deque;
 
 use super::dlm::lockspaces::Lockspaces;
 use super::net::peers::Peers;
-use super::storage::disks::{PrJob, PrThread, QdiskJob, QdiskThread, QdiskWork};
+use super::storage::data_disks::DataDisks;
+use super::storage::disks::{NOT_THERE, PrJob, QdiskJob, QdiskThread, QdiskWork};
 use super::workload::Workload;
 use super::workload::gate;
 use crate::base::limits::DATA_DISKS_MAX;
@@ -15,6 +16,7 @@ use crate::cluster::event::{Action, Op, Repair};
 use crate::config::Cluster;
 use crate::disk::{DiskError, Image, Slot};
 use crate::drv::os::{clock, reset};
+use crate::scsi::PrError;
 use crate::ui::messages::ResetReason;
 use crate::wire::Message;
 
@@ -35,6 +37,8 @@ pub enum Refused {
         disk: u8,
         /// The operation.
         op: Op,
+        /// The error in place of `Stale`, which would be retried at once.
+        error: Option<PrError>,
     },
     /// A command to a lockspace.
     Lockspace(Op),
@@ -58,8 +62,8 @@ pub struct Machine {
     pub slot: Option<Box<Slot>>,
     /// The kernel's lockspaces; `None` in emulation or if the kernel has no DLM.
     pub lockspaces: Option<Lockspaces>,
-    /// The data disks' threads.
-    pub targets: heapless::Vec<PrThread, DATA_DISKS_MAX>,
+    /// The data disks.
+    pub disks: Box<DataDisks>,
     /// Operations that were not started, to be reported to the core.
     pub refused: Deque<Refused, REFUSED_MAX>,
     /// The mounts and the workload.
@@ -102,10 +106,10 @@ impl Machine {
             }
             Action::Pr { disk, op, not_after_ms, command } => {
                 let job = PrJob { op: *op, not_after_ms: *not_after_ms, command: *command };
-                let sent = self.in_time(step_ms, *not_after_ms)
-                    && self.targets.get(usize::from(*disk)).is_some_and(|target| target.submit(job).is_ok());
-                if !sent {
-                    self.refuse(Refused::Pr { disk: *disk, op: *op });
+                let in_time = self.in_time(step_ms, *not_after_ms);
+                let sent = if in_time { self.disks.submit(usize::from(*disk), job) } else { Some(false) };
+                if sent != Some(true) {
+                    self.refuse(Refused::Pr { disk: *disk, op: *op, error: sent.is_none().then_some(NOT_THERE) });
                 }
             }
             Action::Lockspace { op, name, command } => {
@@ -189,6 +193,7 @@ impl Machine {
             return;
         }
         self.unmarked = None;
+        self.disks.release();
         self.workload.open(now_ms);
     }
 
@@ -232,7 +237,7 @@ mod tests {
             image: None,
             slot: None,
             lockspaces: None,
-            targets: heapless::Vec::new(),
+            disks: DataDisks::new(Vec::new()),
             refused: Deque::new(),
             workload: Workload::new(&cluster, None, true, 0).unwrap(),
             mark_boot: true,
@@ -254,20 +259,22 @@ mod tests {
             (u64::MAX, 0, true, false),
             (u64::MAX, u64::MAX, false, false),
         ] {
+            let error = (!has_disks).then_some(NOT_THERE);
             for (action, refusal) in [
                 (Action::QdiskWrite { op, not_after_ms, slot }, Refused::QdiskWrite(op)),
                 (Action::QdiskRepair { op, not_after_ms, what: Repair::Slot(slot) }, Refused::QdiskWrite(op)),
                 (Action::QdiskRead { op, not_after_ms }, Refused::QdiskRead(op)),
-                (Action::Pr { disk: 0, op, not_after_ms, command: PrCommand::ReadKeys }, Refused::Pr { disk: 0, op }),
+                (
+                    Action::Pr { disk: 0, op, not_after_ms, command: PrCommand::ReadKeys },
+                    Refused::Pr { disk: 0, op, error },
+                ),
             ] {
                 let (image, slot) = (Some(Box::new(Image::empty())), Some(Box::new(slot)));
                 let mut machine = Machine { image, slot, turn_ms_max, ..machine().0 };
                 let (emit, opened) = std::sync::mpsc::channel();
                 if has_disks {
                     machine.qdisk = Some(disks::start_qdisk(absent_disk(emit.clone())).unwrap());
-                    assert!(
-                        machine.targets.push(disks::start_target(0, absent_disk(emit.clone()), None).unwrap()).is_ok()
-                    );
+                    machine.disks.pretend(disks::start_target(0, absent_disk(emit.clone()), None).unwrap());
                 }
                 machine.apply(0, &action, &cluster);
                 let refused = machine.refused.pop_front();

@@ -2,7 +2,7 @@
 //!
 //! Sentences are for people. A program may show them, but never decides by them.
 //!
-//! The agent runs from the initramfs until the next boot, so after each upgrade new commands talk to an old agent.
+//! The agent runs until it is restarted, so after each upgrade new commands talk to an old agent.
 //! Therefore members are never renamed, one that is added has a `#[serde(default)]`, and unknown ones are ignored.
 
 pub mod absence;

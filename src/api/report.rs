@@ -55,6 +55,14 @@ pub struct Status {
     pub health: Option<HealthReport>,
     #[serde(default)]
     pub may_fail: u32,
+    #[serde(default)]
+    pub version: String,
+    #[serde(default)]
+    pub node_name: String,
+    #[serde(default)]
+    pub emulated: bool,
+    #[serde(default)]
+    pub needs_reboot: Option<String>,
     pub config_version: u32,
     pub incarnation: u32,
     pub stage: String,
@@ -210,6 +218,8 @@ pub struct Service {
     pub owner: Option<String>,
     pub enabled: bool,
     pub frozen: bool,
+    #[serde(default)]
+    pub failback: bool,
     pub moved_to: Option<String>,
     #[serde(default)]
     pub strays: Vec<u8>,
@@ -231,4 +241,21 @@ impl Report for ConfigStatus {
 pub struct Stamp {
     pub version: u32,
     pub digest: u32,
+}
+
+/// The answer to `keys`.
+#[derive(Debug, Clone, Deserialize)]
+pub struct Keys {
+    pub disks: Vec<DataDisk>,
+}
+
+impl Report for Keys {
+    const COMMAND: &'static str = "keys";
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub struct DataDisk {
+    pub device: String,
+    #[serde(default)]
+    pub role: String,
 }

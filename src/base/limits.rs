@@ -2,8 +2,8 @@
 
 /// Highest node id, and the largest number of nodes.
 pub const NODES_MAX: usize = 64;
-/// Data disks with reservations. `View::cleared_disks` has a bit for each, in frames and on the quorum disk.
-pub const DATA_DISKS_MAX: usize = 8;
+/// Highest id of a data disk, and the largest number of them. A `DiskSet` has a bit for each.
+pub const DATA_DISKS_MAX: usize = 64;
 /// Paths of a data disk that belongs to dm-multipath. Each has its own thread.
 pub const PATHS_MAX: usize = 16;
 /// Networks, and so addresses of a node.
@@ -55,7 +55,7 @@ pub const HOOK_QUEUE_MAX: usize = 16;
 /// Bytes of the event description passed to a hook. Longer ones are truncated.
 pub const HOOK_TEXT_BYTES_MAX: usize = 200;
 /// DLM lockspaces of the whole cluster.
-pub const LOCKSPACES_MAX: usize = 32;
+pub const LOCKSPACES_MAX: usize = 128;
 /// Lockspaces whose reports fit into one frame.
 pub const PAGE_LOCKSPACES_MAX: usize = 8;
 /// Bytes of a lockspace name (the kernel's DLM_LOCKSPACE_LEN).
@@ -66,7 +66,7 @@ pub const BLOB_BYTES_MAX: usize = 32 * 1024;
 pub const TRACE_RING: usize = 128;
 /// Actions that one step of the core may emit. One half is for a reply to every peer and an order for every lockspace,
 /// the other for a heartbeat to every peer and a repeated order. Both have room for services, disks, and some spare.
-pub const ACTIONS_MAX: usize = 2 * (NODES_MAX + LOCKSPACES_MAX + SERVICES_MAX + 16);
+pub const ACTIONS_MAX: usize = 2 * (NODES_MAX + LOCKSPACES_MAX + SERVICES_MAX + DATA_DISKS_MAX + 8);
 /// How many times the watchdog is fed within its timeout.
 pub const WATCHDOG_FEEDS: u64 = 4;
 /// POSIX locks of the whole cluster. A request beyond that fails with ENOLCK.

@@ -29,4 +29,4 @@ pub use nodeset::NodeSet;
 pub use plock::{PLOCK_ITEMS, Plock, PlockAnswer, PlockItem, PlockRequest, PlockResult};
 pub use service::{DiskSet, ResourceSet, ServiceId, ServiceSet};
 pub use text::{Text, Version};
-pub use view::{Incarnations, Phase, Proposal, Term, View, ViewId};
+pub use view::{DiskChanges, Incarnations, Phase, Proposal, Term, View, ViewId};

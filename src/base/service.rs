@@ -26,16 +26,16 @@ impl ServiceId {
 
 /// Defines a set of indices below `$max`.
 macro_rules! index_set {
-    ($(#[$doc:meta])* $set:ident, $max:expr) => {
+    ($(#[$doc:meta])* $set:ident, $bits:ty, $max:expr) => {
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
-        pub struct $set(pub u32);
+        pub struct $set(pub $bits);
 
         impl $set {
             /// The empty set.
             pub const EMPTY: $set = $set(0);
             /// Every index that there can be.
-            pub const ALL: $set = $set(u32::MAX >> (u32::BITS as usize - $max));
+            pub const ALL: $set = $set(<$bits>::MAX >> (<$bits>::BITS as usize - $max));
 
             /// The set containing only this index.
             pub const fn of(index: usize) -> $set {
@@ -55,6 +55,16 @@ macro_rules! index_set {
             /// Adds or removes an index.
             pub fn set(&mut self, index: usize, is_in: bool) {
                 self.0 = if is_in { self.0 | 1 << index } else { self.0 & !(1 << index) };
+            }
+
+            /// Is every index in the other set too?
+            pub const fn is_subset(self, other: $set) -> bool {
+                self.without(other).is_empty()
+            }
+
+            /// The indices that are in either set.
+            pub const fn union(self, other: $set) -> $set {
+                $set(self.0 | other.0)
             }
 
             /// The indices that are in both sets.
@@ -99,15 +109,15 @@ macro_rules! index_set {
 
 index_set! {
     /// Services by their index in the configuration.
-    ServiceSet, SERVICES_MAX
+    ServiceSet, u32, SERVICES_MAX
 }
 index_set! {
     /// Resources by their index in a service.
-    ResourceSet, RESOURCES_MAX
+    ResourceSet, u32, RESOURCES_MAX
 }
 index_set! {
-    /// Data disks by their index in the configuration.
-    DiskSet, DATA_DISKS_MAX
+    /// Data disks by their index, which is their `id` less one. Only `Service::disks` has positions in the file.
+    DiskSet, u64, DATA_DISKS_MAX
 }
 
 /// An operation on a resource. Each may be repeated: starting what runs and stopping what is stopped succeed.

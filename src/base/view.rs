@@ -4,7 +4,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::limits::NODES_MAX;
-use super::{ConfigStamp, Directives, Incarnation, NodeId, NodeSet, serde_array};
+use super::{ConfigStamp, Directives, DiskSet, Incarnation, NodeId, NodeSet, serde_array};
 
 /// A proposer's ballot, ordered by counter, node, incarnation. The incarnation is included because a proposer that lost
 /// its counter in a reboot must not reuse a term.
@@ -87,6 +87,23 @@ impl fmt::Debug for Incarnations {
     }
 }
 
+/// The data disks that come or go (docs/internals/protocol/disks.md). All others of the configuration are *active*.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct DiskChanges {
+    /// Added to the configuration, and not in use yet. The members register there.
+    pub pending: DiskSet,
+    /// Given up by an operator, and still in the configuration.
+    pub dropped: DiskSet,
+    /// The nodes, members or not, from which a REGISTER may still reach a disk that is not active.
+    pub registering: NodeSet,
+}
+
+impl DiskChanges {
+    /// All disks are active.
+    pub const NONE: DiskChanges =
+        DiskChanges { pending: DiskSet::EMPTY, dropped: DiskSet::EMPTY, registering: NodeSet::EMPTY };
+}
+
 /// The cluster membership, and the nodes that must be fenced.
 ///
 /// There is no list of keys to fence. Every key (n, i) with `i <= incarnations[n]` that is not the key of a current
@@ -103,8 +120,10 @@ pub struct View {
     /// Members that have to register again after a target lost its reservations, until they report success. If such a
     /// node is evicted, a missing key does not prove it fenced, because its REGISTER may still be in flight.
     pub reregister: NodeSet,
-    /// The data disks on which to register again; bit d is data disk d.
-    pub cleared_disks: u8,
+    /// The data disks on which to register again.
+    pub cleared_disks: DiskSet,
+    /// The configured data disks on which this view fences nobody.
+    pub disks: DiskChanges,
     /// Members that were present when a view was committed by a quorum that may have lost the record of an eviction.
     /// These members may have been evicted without this view knowing, so they must not re-register a missing key.
     pub forgotten: NodeSet,
@@ -132,7 +151,8 @@ impl View {
             members: NodeSet::EMPTY,
             victims: NodeSet::EMPTY,
             reregister: NodeSet::EMPTY,
-            cleared_disks: 0,
+            cleared_disks: DiskSet::EMPTY,
+            disks: DiskChanges::NONE,
             forgotten: NodeSet::EMPTY,
             incarnations: Incarnations::NONE,
             holds_qdisk: false,
@@ -166,7 +186,7 @@ impl View {
     /// True if the view tells this node to register again on this data disk. False for nodes that may have been evicted
     /// unnoticed.
     pub fn reregisters(&self, node: NodeId, disk: usize) -> bool {
-        self.reregister.without(self.forgotten).contains(node) && self.cleared_disks & 1 << disk != 0
+        self.reregister.without(self.forgotten).contains(node) && self.cleared_disks.contains(disk)
     }
 
     /// The configuration that is known to be active when this view has reached this phase.

@@ -7,7 +7,7 @@ use super::config::ConfigCommand;
 use super::control::check::CheckCommand;
 use super::control::follow::{EventsCommand, WatchCommand};
 use super::control::membership::{
-    AdmitCommand, ConfirmOffCommand, DismissCommand, ExpectPauseCommand, FenceCommand, LeaveCommand,
+    AdmitCommand, ConfirmOffCommand, DismissCommand, ExpectPauseCommand, FenceCommand, GiveUpCommand, LeaveCommand,
     ReplaceSlotCommand, TakeOverCommand,
 };
 use super::control::service::{DrainCommand, ServiceCommandLine, UndrainCommand};
@@ -22,6 +22,7 @@ use super::disk::pr::PrCommandLine;
 use super::disk::qdisk::QdiskCommand;
 use super::mount::{MountCommand, UmountCommand};
 use super::report::ReportCommand;
+use super::rolling::RollingCommand;
 use super::setup::SetupCommand;
 use super::system::SystemCommand;
 use crate::ui::options::AgentCommand;
@@ -44,6 +45,7 @@ pub enum Command {
     Child(ChildCommand),
     Config(ConfigCommand),
     Report(ReportCommand),
+    Rolling(RollingCommand),
     Mount(MountCommand),
     Umount(UmountCommand),
     Console(ConsoleCommand),
@@ -70,6 +72,7 @@ pub enum Command {
     ConfirmOff(ConfirmOffCommand),
     ReplaceSlot(ReplaceSlotCommand),
     TakeOver(TakeOverCommand),
+    GiveUp(GiveUpCommand),
     Admit(AdmitCommand),
     Dismiss(DismissCommand),
     ExpectPause(ExpectPauseCommand),

@@ -24,6 +24,7 @@ pub(crate) mod mount;
 pub(crate) mod remote;
 mod report;
 pub mod rhcs;
+pub mod rolling;
 pub mod setup;
 pub(crate) mod system;
 mod tasks;
@@ -162,6 +163,8 @@ fn run(agent: impl FnOnce(AgentCommand) -> ExitCode) -> ExitCode {
         Command::ReplaceSlot(command) => command.run().into(),
         Command::TakeOver(command) => command.run().into(),
         Command::ExpectPause(command) => command.run().into(),
+        Command::GiveUp(command) => command.run().into(),
+        Command::Rolling(command) => command.run().into(),
         Command::Admit(command) => command.run().into(),
         Command::Dismiss(command) => command.run().into(),
         Command::Leave(command) => command.run().into(),

@@ -47,7 +47,7 @@ struct Down {
     socket: Option<String>,
 }
 
-/// This version of quorate is installed now. Exit code 1: the agent is of another one, until the next boot.
+/// This version of quorate is installed now. Exit code 1: the agent is of another one, until it is restarted.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "upgraded")]
 struct Upgraded {

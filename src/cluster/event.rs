@@ -7,8 +7,8 @@ use crate::base::directives::ServiceRequest;
 use crate::base::limits::{ACTIONS_MAX, DATA_DISKS_MAX, SERVICES_MAX};
 use crate::base::service::{Operation, Outcome};
 use crate::base::{
-    CRC32C, ConfigStamp, Incarnation, Incarnations, LockspaceCommand, LockspaceError, LockspaceName, NodeId, NodeSet,
-    Nonce, ServiceId, ViewId,
+    CRC32C, ConfigStamp, DiskSet, Incarnation, Incarnations, LockspaceCommand, LockspaceError, LockspaceName, NodeId,
+    NodeSet, Nonce, ServiceId, ViewId,
 };
 use crate::config;
 use crate::disk::{DiskError, Image, Slot};
@@ -66,6 +66,10 @@ pub enum Event<'a> {
     Fence(NodeId),
     /// An operator confirms that the machine of this node is off. Ignored if `Node::may_confirm_off` refuses it.
     ConfirmOff(NodeId),
+    /// An operator gives up the data disk with this index. Ignored if `Node::may_give_up` refuses it.
+    GiveUp(u8),
+    /// Nothing on this machine uses these data disks, or can begin to, as long as `Node::withdrawals` names them.
+    Withdrawn(DiskSet),
     /// An operator has seen this node's `LastingAlarms`.
     Dismiss,
     /// An operator admits this node although it has failed repeatedly.
@@ -263,6 +267,19 @@ pub enum SelfFence {
     DiskFault(ServiceId),
 }
 
+/// The part that a data disk plays.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum DiskRole {
+    /// It was added, and may not be used yet.
+    Pending,
+    /// It may be used, and every view fences on it.
+    Active,
+    /// An operator has given it up. It gets no commands.
+    Dropped,
+    /// It is no longer configured, and still has this node's key.
+    Removed,
+}
+
 /// Why the target of a data disk is not used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum TargetRefusal {
@@ -347,8 +364,8 @@ pub struct Settings {
     pub votes: [u16; crate::base::limits::NODES_MAX],
     /// The quorum disk; `None` if none is configured.
     pub qdisk: Option<QdiskSettings>,
-    /// Number of data disks with reservations, at most `DATA_DISKS_MAX`; 0 with watchdog fencing.
-    pub data_disks: u8,
+    /// The data disks with reservations; none with watchdog fencing.
+    pub data_disks: DiskList,
     /// The quorum disk is on the LUN of the first data disk, so that disk's reservation applies to it too.
     pub shares_lun: bool,
     /// Timing.
@@ -359,6 +376,41 @@ pub struct Settings {
     pub wait_for_all: bool,
     /// The services.
     pub services: Vec<ServiceSpec, SERVICES_MAX>,
+}
+
+/// For each index, a checksum of the name of the data disk; 0 if there is none.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct DiskList(pub [u32; DATA_DISKS_MAX]);
+
+impl DiskList {
+    /// Made-up disks with the first `count` indices, for simulators and tests.
+    pub fn first(count: u8) -> DiskList {
+        DiskList(core::array::from_fn(|index| u32::from(index < count.into())))
+    }
+
+    /// The entry for a disk with this name.
+    pub fn checksum(device: &str) -> u32 {
+        CRC32C.checksum(device.as_bytes()).max(1)
+    }
+
+    /// The indices that have a disk.
+    pub fn indices(&self) -> DiskSet {
+        self.kept_in(self)
+    }
+
+    /// The indices that have the same disk in both lists.
+    pub fn kept_in(&self, next: &DiskList) -> DiskSet {
+        (0..DATA_DISKS_MAX).filter(|index| self.0[*index] != 0 && self.0[*index] == next.0[*index]).collect()
+    }
+}
+
+/// The disks from which the agent has to keep everything on its machine away. `Event::Withdrawn` reports success.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Withdrawals {
+    /// All of them.
+    pub disks: DiskSet,
+    /// Those that are given up. Their devices are removed from the kernel, so that queued I/O fails.
+    pub cut_off: DiskSet,
 }
 
 /// The part of the quorum disk's configuration that the core needs.
@@ -384,7 +436,11 @@ impl Settings {
         for node in &cluster.nodes {
             votes[node.id.index()] = node.votes;
         }
-        debug_assert!(cluster.data.len() <= DATA_DISKS_MAX);
+        let mut data_disks = DiskList::first(0);
+        // With watchdog fencing, the core sends no commands to the data disks.
+        for (index, disk) in cluster.disks().filter(|_| cluster.fencing.watchdog.is_none()) {
+            data_disks.0[index] = DiskList::checksum(&disk.device);
+        }
         Settings {
             cluster: cluster.id,
             config_version: cluster.version,
@@ -396,18 +452,17 @@ impl Settings {
                 min_score: qdisk.min_score,
                 key_check: key_check(&qdisk.signing_key),
             }),
-            // With watchdog fencing, the core sends no commands to the data disks.
-            data_disks: if cluster.fencing.watchdog.is_none() { cluster.data.len() as u8 } else { 0 },
+            data_disks,
             shares_lun: cluster.shares_lun() && cluster.fencing.watchdog.is_none(),
             timing: cluster.timing,
             fencing: cluster.fencing,
             wait_for_all: cluster.wait_for_all,
-            services: cluster.services.iter().map(|service| ServiceSpec::of(&service)).collect(),
+            services: cluster.services.iter().map(|service| ServiceSpec::of(&service, cluster)).collect(),
         }
     }
 
-    /// Can a running node change from these settings to `next`? Nodes, votes and timing may differ, but nothing that is
-    /// tied to a device, a reservation key or an earlier promise.
+    /// Can a running node change from these settings to `next`? Nodes, votes, timing and data disks may differ, but
+    /// nothing that is tied to the quorum disk, a reservation key or an earlier promise.
     pub fn may_become(&self, next: &Settings, me: NodeId) -> bool {
         let watchdog = self.fencing.watchdog.is_some();
         // A watchdog lease depends on every configured node, so changing these needs a reboot.
@@ -416,7 +471,7 @@ impl Settings {
             && next.nodes.contains(me)
             && self.cluster == next.cluster
             && self.qdisk.map(|qdisk| qdisk.key_check) == next.qdisk.map(|qdisk| qdisk.key_check)
-            && self.data_disks == next.data_disks
+            && (!self.shares_lun || self.data_disks.0[0] == next.data_disks.0[0])
             && self.shares_lun == next.shares_lun
             && self.fencing == next.fencing
             && self.wait_for_all == next.wait_for_all
@@ -450,7 +505,6 @@ impl Settings {
             u32::from(qdisk_votes),
             u32::from(min_score),
             qdisk_key_check,
-            u32::from(*data_disks),
             u32::from(*shares_lun),
             u32::from(*wait_for_all),
         ];
@@ -465,7 +519,7 @@ impl Settings {
         digest.update(&config_version.to_le_bytes());
         digest.update(&nodes.0.to_le_bytes());
         votes.iter().for_each(|votes| digest.update(&votes.to_le_bytes()));
-        numbers.iter().for_each(|number| digest.update(&number.to_le_bytes()));
+        numbers.iter().chain(&data_disks.0).for_each(|number| digest.update(&number.to_le_bytes()));
         timing.each(&mut |number| digest.update(&number.to_le_bytes()));
         fencing.iter().for_each(|number| digest.update(&number.to_le_bytes()));
         services.iter().for_each(|service| digest.update(&service.digest.to_le_bytes()));

@@ -38,6 +38,30 @@ pub enum RequestRefused {
     Runs,
 }
 
+/// Why a data disk cannot be given up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum GiveUpRefused {
+    /// No view fences on it, so nothing waits for it.
+    NotActive,
+    /// No other disk would be left to fence on.
+    Last,
+    /// The quorum disk is on its LUN.
+    HasQdisk,
+    /// These nodes have not lost it.
+    Reached(NodeSet),
+}
+
+/// Why a node that leaves cannot join again without a reboot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum NeedsReboot {
+    /// Watchdogs fence, and the others take a later incarnation for the proof of a reset.
+    Watchdog,
+    /// A data disk has failed, so a write that was given up may still be on its way.
+    DiskFault,
+    /// A REGISTER may still be on its way.
+    Register,
+}
+
 /// Why an incarnation is no longer a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum DepartureReason {

@@ -1,6 +1,6 @@
 //! The events that the core writes to its log. `ui::messages::events` has the text of each.
 
-use super::event::{SelfFence, TargetRefusal};
+use super::event::{DiskRole, SelfFence, TargetRefusal};
 use crate::base::directives::{Amendment, ServiceRequest};
 use crate::base::service::{Failure, State};
 use crate::base::{
@@ -75,6 +75,13 @@ pub enum Trace {
     OrderedToRegister {
         /// Disk index.
         disk: u8,
+    },
+    /// A data disk has another role.
+    DiskRole {
+        /// Disk index.
+        disk: u8,
+        /// The role.
+        role: DiskRole,
     },
     /// The gate opened.
     GateOpened(ViewId),

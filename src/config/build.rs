@@ -72,7 +72,7 @@ impl Loopback<'_> {
             None => None,
         };
         let mut data = Vec::new();
-        let _ = data.push(DataDisk { device: text("data[1].device", self.data)? });
+        let _ = data.push(DataDisk { device: text("data[1].device", self.data)?, id: None });
         let id = if self.id == 0 { defaults::cluster_id(self.name) } else { self.id };
         let cluster = Cluster {
             name: text("cluster.name", self.name)?,

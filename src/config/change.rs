@@ -1,9 +1,11 @@
 //! Changes that a running cluster can make. All others need new images and reboots.
 
 use super::check::{EXAMPLE_KEY, secret_key, votes_to_outweigh};
+use super::device::same_lun;
 use super::refusal::{CheckError, refuse};
-use super::{Cluster, Node, Timing};
+use super::{Cluster, DataDisk, Node, Service, Timing};
 use crate::base::NodeId;
+use crate::base::limits::DATA_DISKS_MAX;
 
 /// The way out for a change that a running cluster cannot make.
 const REBOOT: &str = "build new images and boot all nodes from them";
@@ -30,7 +32,8 @@ pub fn allowed_or(before: &Cluster, after: &Cluster, me: NodeId, outage: &str) -
     for (same, path) in [
         (before.name == after.name && before.id == after.id, "cluster"),
         (before.port == after.port, "cluster.port"),
-        (before.data == after.data, "data"),
+        (before.shares_lun() == after.shares_lun(), "data"),
+        (!before.shares_lun() || before.device(0) == after.device(0), "data[1]"),
         (before.fencing == after.fencing, "fencing"),
         (before.wait_for_all == after.wait_for_all, "cluster.wait_for_all"),
         (
@@ -77,7 +80,14 @@ pub fn allowed_or(before: &Cluster, after: &Cluster, me: NodeId, outage: &str) -
                 );
             }
         }
-        _ => return refuse!("qdisk"; "a running cluster cannot change its quorum disk"; "{outage}"),
+        (Some(_), Some(_)) => {
+            return refuse!(
+                "qdisk";
+                "a running cluster cannot change the name or the label of its quorum disk";
+                "keep them, and let them lead to the new disk: docs/guide/disks.md, \"Another quorum disk\""
+            );
+        }
+        _ => return refuse!("qdisk"; "a running cluster cannot add or remove a quorum disk"; "{outage}"),
     }
     if after.node(me).is_none() {
         return refuse!(
@@ -107,6 +117,61 @@ pub fn allowed_or(before: &Cluster, after: &Cluster, me: NodeId, outage: &str) -
         }
     }
     timing(&before.timing, &after.timing)
+}
+
+/// Checks a change of the data disks that members make in one step. A node that boots from an older image skips steps,
+/// and has no disk in use, so this does not apply to it.
+pub fn disks(before: &Cluster, after: &Cluster) -> Result<(), CheckError> {
+    let free = (0..DATA_DISKS_MAX).rev().take_while(|it| before.device(*it).is_none()).last();
+    let free = free.or((0..DATA_DISKS_MAX).find(|it| before.device(*it).is_none())).map_or(0, |index| index + 1);
+    for (at, (index, disk)) in (1..).zip(after.disks()) {
+        let device = &disk.device;
+        match before.disks().find(|(_, old)| same_lun(&old.device, device)) {
+            Some((old, known)) if known.device == *device && old != index => {
+                let (old, new) = (old + 1, index + 1);
+                return refuse!(
+                    "data[{at}].id";
+                    "{device} has id {old} in the running cluster, and would get {new}";
+                    "write id = {old} in its table"
+                );
+            }
+            Some((_, DataDisk { device: old, .. })) if old != device => {
+                return refuse!(
+                    "data[{at}].device";
+                    "{device} is on the LUN of the data disk {old}";
+                    "keep the present name; a reservation covers the whole LUN"
+                );
+            }
+            _ => {}
+        }
+        if let Some(old) = before.device(index).filter(|old| *old != device.as_str()) {
+            return refuse!(
+                "data[{at}].id";
+                "{device} would get the id of {old}";
+                "put a new disk last, with id = {free}"
+            );
+        }
+    }
+    if !after.disks().any(|(index, _)| before.device(index).is_some()) {
+        return refuse!(
+            "data";
+            "none of the present data disks would stay, so nodes could not be fenced during the change";
+            "add the new disks with one change, and remove the old ones with a second"
+        );
+    }
+    let resources = |cluster: &Cluster, name: &str| {
+        cluster.services.iter().find(|service| service.name == name).map(|service| service.resources_digest())
+    };
+    let is_new = |service: &Service| resources(before, &service.name) != Some(service.resources_digest());
+    let adds = after.disks().any(|(index, _)| before.device(index).is_none());
+    match after.services.iter().find(is_new).filter(|_| adds && after.fencing.watchdog.is_none()) {
+        Some(Service { name, .. }) => refuse!(
+            "data";
+            "service {name} would start before the new disk may be used";
+            "add the disk with one change, and the service or its resources with a second"
+        ),
+        None => Ok(()),
+    }
 }
 
 /// Refuses the example key. As `previous_key` it is accepted only by the change that replaces it.

@@ -319,6 +319,7 @@ fn disks(cluster: &Cluster, report: &mut dyn Report) {
             ));
         }
     }
+    report.note(disk_ids(cluster));
     for (index, disk) in cluster.data.iter().enumerate() {
         let (at, path) = (index + 1, &disk.device);
         report.note(device::check(&format_args!("data[{at}].device"), path));
@@ -349,6 +350,25 @@ fn disks(cluster: &Cluster, report: &mut dyn Report) {
             }
         }
     }
+}
+
+/// Checks that the ids of the data disks ascend. All coordinators have to begin a fence on the same disk.
+fn disk_ids(cluster: &Cluster) -> Result<(), CheckError> {
+    let mut before = 0;
+    for (at, id) in (1..).zip(cluster.disks().map(|(index, _)| index + 1)) {
+        if id <= before || id > DATA_DISKS_MAX {
+            return refuse!(
+                "data[{at}].id";
+                "it is {id}, but must be above {before}, the id of the table before, and at most {DATA_DISKS_MAX}";
+                "write an id that is free, and order the [[data]] tables by their ids"
+            );
+        }
+        if at == 1 && id != 1 && cluster.shares_lun() {
+            return refuse!("data[1].id"; "the disk on the quorum disk's LUN must have id 1"; "remove this line");
+        }
+        before = id;
+    }
+    Ok(())
 }
 
 /// Checks a data disk on the quorum disk's LUN: both must be partitions, and it must be the first data disk.
@@ -542,5 +562,5 @@ impl Timing {
 }
 
 const _: () = assert!(TIMING.check().is_ok());
-// The core counts disks in a u8, and has one bit of a u64 for each node.
-const _: () = assert!(DATA_DISKS_MAX <= u8::BITS as usize && NODES_MAX == 64);
+// The core has one bit of a u64 for each disk and each node.
+const _: () = assert!(DATA_DISKS_MAX == 64 && NODES_MAX == 64);

@@ -137,6 +137,19 @@ impl Cluster {
         self.nodes.iter().find(|node| node.mac == Some(mac))
     }
 
+    /// The data disks, each with its index: its `id` less one.
+    pub fn disks(&self) -> impl Iterator<Item = (usize, &DataDisk)> + Clone {
+        self.data.iter().scan(0, |id, disk| {
+            *id = disk.id.map_or(*id + 1, usize::from);
+            Some((id.saturating_sub(1), disk))
+        })
+    }
+
+    /// The device of the data disk with this index.
+    pub fn device(&self, index: usize) -> Option<&str> {
+        self.disks().find(|(own, _)| *own == index).map(|(_, disk)| disk.device.as_str())
+    }
+
     /// Is the quorum disk on the LUN of the first data disk, judging by their names? Then the reservation also blocks
     /// writes by unregistered nodes to the quorum disk. False with watchdog fencing, since there is no reservation.
     pub fn shares_lun(&self) -> bool {

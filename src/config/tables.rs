@@ -123,6 +123,9 @@ table! {
         /// Path, `wwid:ID[-partM]` or `lun:N[-partM]`. Not the quorum disk. It may be a dm-multipath device
         /// (docs/guide/multipath.md).
         device: String<PATH_BYTES_MAX>;
+        /// Id of the disk, above that of the table before. It must not change while the cluster runs, so write it here
+        /// when you remove the table before this one.
+        id: Option<u16> = None => "one more than that of the table before; 1 for the first", 1..=DATA_DISKS_MAX;
     }
 }
 

@@ -6,7 +6,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::record::{RecordError, blank, node_or_none};
 use crate::base::limits::NODES_MAX;
 use crate::base::view::Incarnations;
-use crate::base::{ConfigStamp, Directives, Incarnation, NodeSet, Term, View, ViewId};
+use crate::base::{ConfigStamp, Directives, DiskChanges, DiskSet, Incarnation, NodeSet, Term, View, ViewId};
 
 /// A term: 16 bytes.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
@@ -38,7 +38,7 @@ impl TermBytes {
     }
 }
 
-/// A view: 523 bytes.
+/// A view: 554 bytes.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(super) struct ViewBytes {
@@ -54,12 +54,15 @@ pub(super) struct ViewBytes {
     config_before: [U32; 2],
     incarnations: [U32; NODES_MAX],
     holds_qdisk: u8,
-    cleared_disks: u8,
     reserved: [u8; 2],
+    cleared_disks: U64,
+    pending_disks: U64,
+    dropped_disks: U64,
+    registering: U64,
     directives: [u8; Directives::BYTES],
 }
 
-const _: () = assert!(size_of::<ViewBytes>() == 523);
+const _: () = assert!(size_of::<ViewBytes>() == 554);
 
 impl ViewBytes {
     pub(super) fn put(&mut self, view: &View) {
@@ -75,7 +78,10 @@ impl ViewBytes {
         self.config_before = stamp(view.config_before);
         self.incarnations = view.incarnations.0.map(|incarnation| incarnation.0.into());
         self.holds_qdisk = view.holds_qdisk.into();
-        self.cleared_disks = view.cleared_disks;
+        self.cleared_disks = view.cleared_disks.0.into();
+        self.pending_disks = view.disks.pending.0.into();
+        self.dropped_disks = view.disks.dropped.0.into();
+        self.registering = view.disks.registering.0.into();
         self.reserved = [0; 2];
         self.directives = view.directives.encode();
     }
@@ -88,7 +94,12 @@ impl ViewBytes {
             members: NodeSet(self.members.get()),
             victims: NodeSet(self.victims.get()),
             reregister: NodeSet(self.reregister.get()),
-            cleared_disks: self.cleared_disks,
+            cleared_disks: DiskSet(self.cleared_disks.get()),
+            disks: DiskChanges {
+                pending: DiskSet(self.pending_disks.get()),
+                dropped: DiskSet(self.dropped_disks.get()),
+                registering: NodeSet(self.registering.get()),
+            },
             forgotten: NodeSet(self.forgotten.get()),
             incarnations: Incarnations(self.incarnations.map(|incarnation| Incarnation(incarnation.get()))),
             holds_qdisk: match self.holds_qdisk {

@@ -59,9 +59,9 @@ pub struct Task {
     pub lease_ms: u64,
     /// Name of this node.
     pub node: String<NAME_BYTES_MAX>,
-    /// The `[[data]]` disks.
+    /// The `[[data]]` disks that may be used.
     pub data: Vec<String<PATH_BYTES_MAX>, DATA_DISKS_MAX>,
-    /// Those of them that the service may use.
+    /// The positions of those of them that the service may use.
     pub disks: DiskSet,
     /// The disks are emulated, and other nodes may run on the same machine.
     pub emulated: bool,

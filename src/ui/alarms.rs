@@ -10,7 +10,7 @@ use super::services::row::rows;
 use super::snapshot::Snapshot;
 use super::trouble::Trouble;
 use crate::base::NodeSet;
-use crate::cluster::status::Waiting;
+use crate::cluster::status::{DataStatus, Waiting};
 
 /// Faults that do not block this node yet. `Waiting for` names the one that does.
 pub fn alarms(
@@ -86,7 +86,9 @@ pub fn alarms(
             ),
         )?;
     }
-    for (disk, paths) in (0..).map(Disk).zip(snapshot.agent.paths).filter(|(_, paths)| paths.in_use < paths.known) {
+    let paths_of =
+        |disk: &DataStatus| Some((Disk(disk.index), snapshot.agent.disks.get(usize::from(disk.index))?.paths));
+    for (disk, paths) in snapshot.active_disks().filter_map(paths_of).filter(|(_, paths)| paths.in_use < paths.known) {
         emit(
             Trouble::Paths,
             format_args!(
@@ -108,10 +110,8 @@ pub fn alarms(
     if matches!(snapshot.status.waiting_for, Waiting::ForeignKey { .. }) {
         return Ok(());
     }
-    for (index, disk) in snapshot.status.disks.iter().enumerate() {
-        let foreign = disk.keys.iter().find(|key| key.owner(snapshot.agent.cluster.id).is_none());
-        if let Some(&key) = foreign {
-            let disk = index as u8;
+    for &DataStatus { index: disk, foreign_key, .. } in snapshot.active_disks() {
+        if let Some(key) = foreign_key {
             emit(
                 Trouble::ForeignKey,
                 format_args!(

@@ -18,7 +18,7 @@ use crate::api::State::{Done, Failed, Waiting};
 use crate::api::socket::head;
 use crate::base::nearest::Meant;
 use crate::base::{ConfigStamp, Key, NodeSet};
-use crate::cluster::status::NodeStatus;
+use crate::cluster::status::{DiskRole, NodeStatus};
 use crate::config::show;
 use crate::disk::NodeFlags;
 
@@ -32,6 +32,7 @@ pub fn text(query: &Query, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt:
             out.write_str("Nothing was done: ")?;
             requests::refusal(command, why, snapshot, &mut out)
         }
+        (Some(Refusal::Disk(why)), _) => writeln!(out, "Nothing was done: {}", WithNames(snapshot, why)),
         (Some(refusal), _) => writeln!(out, "Nothing was done: {refusal}"),
         _ if matches!(query, Query::May(_)) => writeln!(out, "{}", Consequences(*request, snapshot)),
         _ => writeln!(out, "{}", request.accepted()),
@@ -46,8 +47,11 @@ pub fn answer(line: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::
         SocketQuery::Mount(directory) => mount(directory, snapshot, out),
         SocketQuery::DataDisks => {
             // Where disks are emulated, the configured names are not those of this machine's devices.
-            let data = if snapshot.agent.emulated { &[] } else { &snapshot.agent.cluster.data[..] };
-            let names = |list: &mut Json<'_>| data.iter().try_for_each(|disk| list.text("", &disk.device));
+            let is_aside =
+                |index| snapshot.status.disks.iter().any(|it| it.index == index && it.role != DiskRole::Active);
+            let mut data =
+                snapshot.agent.cluster.disks().filter(|(at, _)| !snapshot.agent.emulated && !is_aside(*at as u8));
+            let names = |list: &mut Json<'_>| data.try_for_each(|(_, disk)| list.text("", &disk.device));
             with_value(out, |_| Ok(Done), |json| json.list("value", names))
         }
         SocketQuery::Forced(what) => {
@@ -152,6 +156,9 @@ fn activation(asked: ConfigStamp, snapshot: &Snapshot<'_>, out: &mut dyn Write) 
     let active = snapshot.status.config;
     let replaced = active != asked && active.version >= asked.version;
     let decide = |text: &mut dyn Write| match active == asked {
+        true if snapshot.status.disks.iter().any(|disk| disk.role == DiskRole::Pending) => {
+            render::config_status(snapshot, text).map(|()| Waiting)
+        }
         true => heuristics(snapshot, text),
         false => render::config_status(snapshot, text).map(|()| if replaced { Failed } else { Waiting }),
     };

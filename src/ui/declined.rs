@@ -9,7 +9,7 @@ pub(super) const REREAD: &str =
     "A running cluster is reconfigured from a file, not by its version: `config apply FILE`.";
 /// `cman_tool join`.
 pub(super) const JOIN: &str =
-    "A node joins by itself when its agent starts. One that has left joins again after `reboot`.";
+    "A node joins by itself when its agent starts. One that has left joins again with its next agent.";
 /// `cman_tool wait`.
 pub(super) const WAIT: &str = "A console does not wait: `watch status` shows the status until a key is pressed. \
     Scripts use `quorate wait --quorate`.";

@@ -8,6 +8,7 @@
 use core::fmt::{self, Arguments, Display, Formatter};
 
 use super::alarms::alarms;
+use super::disk_changes;
 use super::messages::services::some_nodes;
 use super::messages::{Disk, WithNames};
 use super::services::notes::OBSTACLES_MAX;
@@ -18,7 +19,7 @@ use crate::api::report::{Health, PLANNED_MS};
 use crate::base::directives::Flags;
 use crate::base::service::{Failure, Obstacle, Operation};
 use crate::base::{NodeId, NodeSet, Version};
-use crate::cluster::status::{NodeStatus, Stage};
+use crate::cluster::status::{DiskRole, NodeStatus, Stage};
 use crate::config::check::EXAMPLE_KEY;
 use crate::disk::NodeFlags;
 
@@ -61,7 +62,7 @@ pub fn reasons(snapshot: &Snapshot<'_>, emit: Emit<'_>) -> fmt::Result {
     }
     let running = Version::written(snapshot.agent.version);
     snapshot.agent.installed.filter(|installed| *installed != running).map_or(Ok(()), |installed| {
-        let clause = format_args!("this node runs quorate {running} until its next boot; {installed} is installed");
+        let clause = format_args!("this node runs quorate {running} until it is restarted; {installed} is installed");
         emit(Trouble::RebootDue.after(PLANNED_MS), clause)
     })
 }
@@ -69,7 +70,7 @@ pub fn reasons(snapshot: &Snapshot<'_>, emit: Emit<'_>) -> fmt::Result {
 /// The longest time for which an ordinary fence blocks the others.
 fn fence_ms(snapshot: &Snapshot<'_>) -> u64 {
     let (timing, watchdog) = (&snapshot.agent.cluster.timing, snapshot.agent.cluster.fencing.watchdog);
-    let drain_ms = snapshot.status.disks.iter().map(|disk| disk.drain_ms).max().unwrap_or(0);
+    let drain_ms = snapshot.active_disks().map(|disk| disk.drain_ms).max().unwrap_or(0);
     let lease_ms = watchdog.map_or(0, |watchdog| watchdog.lease_ms(timing));
     timing.suspect_ms() + u64::from(timing.fence_timeout_ms) + u64::from(drain_ms) + lease_ms
 }
@@ -77,12 +78,23 @@ fn fence_ms(snapshot: &Snapshot<'_>) -> u64 {
 /// The reasons why this node cannot use the shared storage.
 fn storage(snapshot: &Snapshot<'_>, emit: Emit<'_>) -> fmt::Result {
     let (status, agent) = (snapshot.status, snapshot.agent);
-    for (index, _) in (0..).zip(&status.disks).filter(|(_, disk)| !disk.usable) {
+    for index in snapshot.active_disks().filter(|disk| !disk.usable).map(|disk| disk.index) {
         emit(
             Trouble::DataDisk.after(BRIEF_MS).of(index.into()),
             format_args!("{} does not work", WithNames(snapshot, Disk(index))),
         )?;
     }
+    disk_changes::notes(snapshot, &mut |disk, _| {
+        let (grace_ms, state) = match disk.role {
+            DiskRole::Pending => (START_MS, "is not in use yet"),
+            DiskRole::Active => (START_MS, "cannot go yet"),
+            DiskRole::Dropped => (0, "was given up"),
+            // It waits for a node that is offline, which is a reason of its own.
+            DiskRole::Removed => return Ok(()),
+        };
+        let name = WithNames(snapshot, Disk(disk.index));
+        emit(Trouble::DiskChange.after(grace_ms).of(disk.index.into()), format_args!("{name} {state}"))
+    })?;
     let blocked = match status.stage {
         _ if status.gate_open.is_none() => Some((Trouble::NotJoined, START_MS)),
         _ if !status.quorate => Some((Trouble::NoQuorum, fence_ms(snapshot))),

@@ -6,6 +6,7 @@ pub mod answer;
 pub mod console;
 pub mod date;
 mod declined;
+pub mod disk_changes;
 pub(crate) mod getopt;
 pub mod health;
 pub(crate) mod json;

@@ -3,13 +3,14 @@
 
 use core::fmt::{self, Display, Formatter};
 
+use super::disk_changes::{find_disk, reboot_reason};
 use super::messages::{Age, Count, WithNames};
 use super::request::{NodeName, Request};
 use super::services::requests;
 use super::services::row::rows;
 use super::snapshot::Snapshot;
 use crate::base::{NodeId, NodeSet};
-use crate::cluster::requests::RequestRefused;
+use crate::cluster::requests::{GiveUpRefused, RequestRefused};
 use crate::cluster::services::ServiceRefused;
 use crate::cluster::status::NodeStatus;
 use crate::cluster::status::Stage;
@@ -51,6 +52,13 @@ pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
         Request::TakeOver(name) => match snapshot.find(&name) {
             None => Some(Refusal::NoNode),
             Some(id) => (!only_services_wait(id, snapshot)).then_some(Refusal::NoServiceWaits),
+        },
+        Request::GiveUp(name) => match find_disk(snapshot.agent.cluster, name.as_str()) {
+            None => Some(Refusal::NoDisk),
+            Some(index) => match status.disks.iter().find(|disk| disk.index == index) {
+                Some(disk) => disk.give_up_refused.map(Refusal::Disk),
+                None => Some(Refusal::Disk(GiveUpRefused::NotActive)),
+            },
         },
         Request::Admit(name) => match snapshot.find(&name) {
             None => Some(Refusal::NoNode),
@@ -122,6 +130,14 @@ impl Display for Consequences<'_> {
                  yes.",
                 node(name)
             ),
+            Request::GiveUp(name) => write!(
+                f,
+                "DANGER: every node deletes the devices of {}, and fences no longer cover it. All data on it counts \
+                 as lost, and a node that has a GFS2 or OCFS2 on it mounted resets itself. If it comes back, an old \
+                 half of a mirror on it can destroy the good one. Make sure that it is unmapped for good, and that \
+                 all missing nodes are off, before you type yes.",
+                snapshot.data_device(find_disk(snapshot.agent.cluster, name.as_str()).map_or(0, usize::from))
+            ),
             Request::Dismiss => {
                 f.write_str("The alarms about past faults end on this node. Those about a present fault stay.")
             }
@@ -140,9 +156,11 @@ impl Display for Consequences<'_> {
                     Request::LeaveNow => ", even if the others lose quorum",
                     _ => "",
                 };
+                let needs_reboot = reboot_reason(snapshot.status.needs_reboot, snapshot.agent.disks).is_some();
                 let later = match snapshot.agent.cluster.fencing.watchdog {
                     Some(_) => "Then ITS WATCHDOG RESETS THE MACHINE, because the cluster fences by watchdogs.",
-                    None => "It joins again when the machine is rebooted.",
+                    None if needs_reboot || snapshot.agent.is_init => "It joins again when the machine is rebooted.",
+                    None => "It joins again with `systemctl restart quorate`, or a reboot.",
                 };
                 write!(
                     f,
@@ -215,6 +233,10 @@ pub enum Refusal {
     WatchdogFences,
     /// The configuration has no such node.
     NoNode,
+    /// The configuration has no such data disk.
+    NoDisk,
+    /// The core's reason why a disk cannot be given up. `disk_changes` explains it.
+    Disk(GiveUpRefused),
     /// `confirm-off` for a node whose slot on the quorum disk is damaged.
     SlotIsLost,
     /// `confirm-off` for a node that is proven fenced, but that services wait for.
@@ -254,6 +276,8 @@ impl Display for Refusal {
             ),
             // No name is suggested: the nearest one may be that of a healthy node.
             Refusal::NoNode => f.write_str("the configuration has no such node; `nodes` lists them."),
+            Refusal::NoDisk => f.write_str("the configuration has no such data disk; `keys` lists them."),
+            Refusal::Disk(_) => f.write_str("see `keys`."),
             Refusal::SlotIsLost => f.write_str(
                 "that node's slot on the quorum disk is damaged; see `replace-slot` \
                 first.",

@@ -3,7 +3,7 @@
 use core::fmt::{self, Display, Formatter};
 
 use crate::base::directives::Verb;
-use crate::base::limits::NAME_BYTES_MAX;
+use crate::base::limits::{NAME_BYTES_MAX, PATH_BYTES_MAX};
 use crate::cluster::PAUSE_MS_MAX;
 
 /// A request argument of at most N bytes.
@@ -14,6 +14,8 @@ pub struct Word<const N: usize>([u8; N]);
 pub type NodeName = Word<NAME_BYTES_MAX>;
 /// The name of a service.
 pub type ServiceName = Word<NAME_BYTES_MAX>;
+/// A data disk as the operator named it: by its device or its id.
+pub type DiskName = Word<PATH_BYTES_MAX>;
 /// The path of a file, limited by the console's line length.
 pub type FilePath = Word<115>;
 
@@ -126,6 +128,8 @@ pub enum Request {
     ReplaceSlot(NodeName),
     /// Let other nodes run the services that wait for this node's machine.
     TakeOver(NodeName),
+    /// Give up this data disk, which is dead.
+    GiveUp(DiskName),
     /// Let this node join at once although it failed repeatedly.
     Admit(NodeName),
     /// End the alarms of this node that stay until an operator has seen them.
@@ -166,6 +170,7 @@ impl Request {
             ("confirm-off", Some(node), None) => NodeName::of(node).map(Request::ConfirmOff),
             ("replace-slot", Some(node), None) => NodeName::of(node).map(Request::ReplaceSlot),
             ("take-over", Some(node), None) => NodeName::of(node).map(Request::TakeOver),
+            ("give-up", Some(disk), None) => DiskName::of(disk).map(Request::GiveUp),
             ("admit", Some(node), None) => NodeName::of(node).map(Request::Admit),
             ("dismiss", None, None) => Some(Request::Dismiss),
             ("expect-pause", Some(time), None) => pause_s(time).map(Request::ExpectPause),
@@ -185,6 +190,7 @@ impl Request {
             Request::Fence(_) => "The other members are evicting that node; `fences` shows when it is fenced.",
             Request::ConfirmOff(_) => "Accepted. `fences` shows when fencing is complete.",
             Request::ReplaceSlot(_) => "Replacing the slot; `status` shows the result.",
+            Request::GiveUp(_) => "The nodes are cutting that disk off; `status` shows when it is given up.",
             Request::Admit(_) => "The coordinator admits that node; `nodes` shows when it is a member.",
             Request::Dismiss => "Dismissed on this node. `status` shows the alarms that remain.",
             Request::ExpectPause(0) => "The announcement has ended.",
@@ -206,6 +212,7 @@ impl Display for Request {
             Request::ConfirmOff(name) => write!(f, "confirm-off {}", name.as_str()),
             Request::ReplaceSlot(name) => write!(f, "replace-slot {}", name.as_str()),
             Request::TakeOver(name) => write!(f, "take-over {}", name.as_str()),
+            Request::GiveUp(name) => write!(f, "give-up {}", name.as_str()),
             Request::Admit(name) => write!(f, "admit {}", name.as_str()),
             Request::Dismiss => f.write_str("dismiss"),
             Request::ExpectPause(seconds) => write!(f, "expect-pause {seconds}s"),
@@ -222,11 +229,12 @@ impl Display for Request {
 
 /// A line for each request, for tests.
 #[cfg(test)]
-pub(super) const LINES: [&str; 18] = [
+pub(super) const LINES: [&str; 19] = [
     "fence my-vm3",
     "confirm-off 3",
     "replace-slot 3",
     "take-over 3",
+    "give-up 2",
     "admit 3",
     "dismiss",
     "expect-pause 30s",

@@ -6,14 +6,14 @@ use super::date::WallClock;
 use super::request::{NodeName, Request, ServiceName, Word};
 use super::trouble::{Subjects, Troubles};
 use crate::base::directives::ServiceRequest;
-use crate::base::limits::RESOURCE_LINE_BYTES_MAX;
+use crate::base::limits::{OUTPUT_LINE_BYTES_MAX, PATH_BYTES_MAX, RESOURCE_LINE_BYTES_MAX};
 use crate::base::lockspace::{LockspaceError, LockspaceName};
 use crate::base::trace::Ring;
 use crate::base::{ConfigStamp, Durations, NodeFailure, NodeId, NodeSet, ServiceId, Text, Version};
 use crate::cluster::plocks::Plocks;
 use crate::cluster::requests::{Departure, DepartureReason};
 use crate::cluster::services::{Overview, ServiceRefused};
-use crate::cluster::status::{NodeStatus, Stage, Status};
+use crate::cluster::status::{DataStatus, DiskRole, NodeStatus, Stage, Status};
 use crate::cluster::trace::Trace;
 use crate::config::Cluster;
 use crate::config::defaults::MAX_PAUSE_MS;
@@ -28,7 +28,7 @@ pub struct AgentInfo<'a> {
     pub cluster: &'a Cluster,
     /// Version of the binary.
     pub version: &'a str,
-    /// Version of the binary that the next boot will run, if a command has told.
+    /// Version of the binary that the next agent will run, if a command has told.
     pub installed: Option<Version>,
     /// The subjects of reasons for bad health that have outlasted their grace time.
     pub lasting: Subjects,
@@ -74,8 +74,8 @@ pub struct AgentInfo<'a> {
     pub old_key: NodeSet,
     /// Nodes whose frames are refused for a reason that an admin has to remove.
     pub mismatches: &'a [(NodeId, Mismatch)],
-    /// The paths of each data disk.
-    pub paths: &'a [PathCount],
+    /// The data disks, by index.
+    pub disks: &'a [DiskInfo],
     /// A configuration that this node refused recently, and why.
     pub refused_config: Option<(ConfigStamp, &'a str)>,
     /// The disks are files and reservations are emulated: nothing is actually fenced.
@@ -84,6 +84,17 @@ pub struct AgentInfo<'a> {
     pub is_init: bool,
     /// SELinux runs the agent in the domain `kernel_t`.
     pub in_kernel_domain: bool,
+}
+
+/// The agent's knowledge of a data disk.
+#[derive(Debug, Clone, Default)]
+pub struct DiskInfo {
+    /// Its name, also after it was removed from the configuration.
+    pub device: heapless::String<PATH_BYTES_MAX>,
+    /// Its paths.
+    pub paths: PathCount,
+    /// Why the last attempt to withdraw it from the machine has failed.
+    pub user: Option<Text<OUTPUT_LINE_BYTES_MAX>>,
 }
 
 /// A lasting reason why frames of a node are refused.
@@ -147,7 +158,7 @@ impl Display for Leaving {
         f.write_str(match self {
             Leaving::Closing => "stopping everything that uses the shared storage",
             Leaving::Asking => "everything is unmounted; waiting for a view without this node",
-            Leaving::Gone => "this node left; reboot the machine to join again",
+            Leaving::Gone => "this node has left",
         })
     }
 }
@@ -359,7 +370,13 @@ impl<'a> Snapshot<'a> {
 
     /// Device of a data disk.
     pub fn data_device(&self, disk: usize) -> &'a str {
-        self.agent.cluster.data.get(disk).map_or("?", |disk| disk.device.as_str())
+        let former = || self.agent.disks.get(disk).map(|info| info.device.as_str()).filter(|name| !name.is_empty());
+        self.agent.cluster.device(disk).or_else(former).unwrap_or("?")
+    }
+
+    /// The data disks that may be used.
+    pub fn active_disks(&self) -> impl Iterator<Item = &'a DataStatus> + use<'a> {
+        self.status.disks.iter().filter(|disk| disk.role == DiskRole::Active)
     }
 
     /// Device of the quorum disk.

@@ -52,6 +52,7 @@ troubles! {
     Network, "network", Degraded, "the clients' network fails";
     HeartbeatPath, "heartbeat-path", Degraded, "one of two heartbeat networks fails";
     Paths, "paths", Degraded, "a data disk has paths that are not in use";
+    DiskChange, "disk-change", Degraded, "a change of the data disks is not finished";
     Standby, "standby", Degraded, "a standby could not take over";
     ServiceFault, "service-fault", Degraded, "a service needs attention";
     Frozen, "frozen", Degraded, "a service is frozen";

@@ -6,8 +6,8 @@ use crate::base::directives::ServiceRequest;
 use crate::base::limits::{BLOB_BYTES_MAX, PAGE_LOCKSPACES_MAX, SERVICES_MAX};
 use crate::base::service::{Plan, ServiceId, ServiceReport, State};
 use crate::base::{
-    Change, ConfigStamp, Incarnation, JoinGeneration, JoinGenerations, LockspaceName, NodeFailure, NodeId, NodeSet,
-    Nonce, PLOCK_ITEMS, Phase, PlockAnswer, PlockItem, Proposal, Term, Version, View, ViewId, serde_array,
+    Change, ConfigStamp, DiskSet, Incarnation, JoinGeneration, JoinGenerations, LockspaceName, NodeFailure, NodeId,
+    NodeSet, Nonce, PLOCK_ITEMS, Phase, PlockAnswer, PlockItem, Proposal, Term, Version, View, ViewId, serde_array,
 };
 use crate::disk::NodeFlags;
 
@@ -291,6 +291,23 @@ pub struct Heartbeat {
     pub eviction_request: Option<EvictionRequest>,
     /// The fenced nodes whose keys the sender has seen come back. It may have removed them before any other node read.
     pub returned_keys: NodeSet,
+    /// The sender's part in changes of the data disks.
+    pub disks: DiskReport,
+}
+
+/// A node's report on the data disks of the configuration that it runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+pub struct DiskReport {
+    /// The active disks that it cannot reach.
+    pub unreachable: DiskSet,
+    /// The disks that nothing on its machine uses, or can begin to use.
+    pub withdrawn: DiskSet,
+    /// The disks that its operator gives up.
+    pub give_up: DiskSet,
+    /// None of its REGISTERs to a disk that is not active is on its way, and it sends no more under this configuration.
+    pub settled: bool,
+    /// It has settled, and can write to all pending disks.
+    pub ready: bool,
 }
 
 /// A request to remove one incarnation of a node from the membership.

@@ -14,6 +14,6 @@ pub use crate::base::Key;
 pub use envelope::{Envelope, Sequences, seal, sender};
 pub use keys::Keys;
 pub use message::{
-    EvictionRequest, Heartbeat, LockspaceOrder, LockspaceReport, LockspacesPage, Message, ServicesReport,
+    DiskReport, EvictionRequest, Heartbeat, LockspaceOrder, LockspaceReport, LockspacesPage, Message, ServicesReport,
 };
 pub use verifier::{Drops, Opened, Refusal, Ungreeted, Verifier};

@@ -237,7 +237,7 @@ mod tests {
     use super::*;
     use crate::base::trace::Ring;
     use crate::base::view::Incarnations;
-    use crate::base::{Incarnation, NodeId, NodeSet, Nonce, Phase, Term, View, ViewId};
+    use crate::base::{DiskChanges, DiskSet, Incarnation, NodeId, NodeSet, Nonce, Phase, Term, View, ViewId};
     use crate::cluster::Settings;
     use crate::cluster::event::{Actions, Boot, Event};
     use crate::config::build::Loopback;
@@ -291,7 +291,8 @@ mod tests {
             members: NodeSet::of(peer),
             victims: NodeSet::EMPTY,
             reregister: NodeSet::EMPTY,
-            cleared_disks: 0,
+            cleared_disks: DiskSet::EMPTY,
+            disks: DiskChanges::NONE,
             forgotten: NodeSet::EMPTY,
             incarnations,
             holds_qdisk: false,

@@ -105,6 +105,9 @@ impl Configs {
                 "cluster.version: version {staged} is already being agreed on; use a higher version"
             )));
         }
+        if node.followed().is_some() {
+            change::disks(running, &cluster).map_err(because)?;
+        }
         self.examine(&cluster, node, running)
     }
 
@@ -388,6 +391,7 @@ mod tests {
                 lockspaces: 0,
                 eviction_request: None,
                 returned_keys: NodeSet::EMPTY,
+                disks: Default::default(),
             });
             let (from, incarnation, nonce) = (id(from), Incarnation(1), Nonce(9));
             let event = Event::Frame { from, incarnation, nonce, message: &message };

@@ -73,6 +73,8 @@ struct Shared {
     closed: AtomicBool,
     /// The nodes' addresses in the active configuration.
     addresses: Mutex<Addresses>,
+    /// The names of the active data disks, from a change until the listener takes them.
+    data_disks: Mutex<Option<Vec<String>>>,
 }
 
 #[derive(Default)]
@@ -112,7 +114,12 @@ impl Lockspaces {
             Plocks::open().inspect_err(|error| log::warn!("{error}; POSIX locks (fcntl) on GFS2 will hang")).ok();
         let plocks = plocks.map(Arc::new);
         let addresses = Mutex::new(addresses(cluster));
-        let shared = Arc::new(Shared { state: Mutex::default(), closed: AtomicBool::new(false), addresses });
+        let shared = Arc::new(Shared {
+            state: Mutex::default(),
+            closed: AtomicBool::new(false),
+            addresses,
+            data_disks: Mutex::default(),
+        });
         let theirs = Arc::clone(&shared);
         let commands = Worker::start("lockspaces", move |Job { op, asked }| {
             dlm.know(*theirs.addresses.lock().unwrap_or_else(PoisonError::into_inner));
@@ -127,17 +134,17 @@ impl Lockspaces {
             Done { op, result: result.map_err(|error| error.lockspace_error()) }
         });
         let commands = commands.map_err(CannotStart::Listen)?;
-        let mut listener = Listener {
+        let mut listener = Box::new(Listener {
             shared: Arc::clone(&shared),
             files: System::new(),
             uevents,
             plocks: plocks.clone(),
             withdrawals: Withdrawals::new(),
             coverage: Box::new(Coverage::new(cluster)),
-        };
+        });
         std::thread::Builder::new()
             .name("uevents".into())
-            .stack_size(WORKER_STACK_BYTES)
+            .stack_size(LISTENER_STACK_BYTES)
             .spawn(move || listener.run())
             .map_err(CannotStart::Listen)?;
         Ok(Lockspaces { commands, shared, under_way: None, plocks })
@@ -146,6 +153,11 @@ impl Lockspaces {
     /// Switches to the addresses of another configuration.
     pub fn follow(&self, cluster: &Cluster) {
         *self.shared.addresses.lock().unwrap_or_else(PoisonError::into_inner) = addresses(cluster);
+    }
+
+    /// From now on, file systems are admitted on these data disks.
+    pub fn cover<'a>(&self, names: impl Iterator<Item = &'a str>) {
+        *self.shared.data_disks.lock().unwrap_or_else(PoisonError::into_inner) = Some(names.map(Into::into).collect());
     }
 
     /// Submits a command. EBUSY while another one is in progress.
@@ -265,6 +277,9 @@ fn addresses(cluster: &Cluster) -> Addresses {
     addresses
 }
 
+/// Its scan keeps several lists of all lockspaces on the stack. Only the pages that are used cost memory.
+const LISTENER_STACK_BYTES: usize = 4 * WORKER_STACK_BYTES;
+
 /// The thread that listens to the kernel.
 struct Listener {
     shared: Arc<Shared>,
@@ -286,6 +301,8 @@ impl Listener {
             let events = take_events(&self.shared, &mut || self.uevents.next());
             if events.any || now_ms >= scan_ms {
                 scan_ms = now_ms + SCAN_MS;
+                let names = self.shared.data_disks.lock().unwrap_or_else(PoisonError::into_inner).take();
+                names.into_iter().for_each(|names| self.coverage.cover(names));
                 scan(&self.shared, &mut self.files, &mut self.coverage, now_ms, &events.entering);
                 self.withdrawals.answer(&mut self.files, &mut |table, answered| match answered {
                     Ok(()) => log::error!(

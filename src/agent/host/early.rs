@@ -26,6 +26,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::api::reply::Left;
 use crate::api::{Client, Exit, State, absence, socket};
 use crate::drv::os::{lock_file, process, root};
 use crate::ui::options::AgentCommand;
@@ -50,6 +51,10 @@ pub fn is_daemon() -> bool {
 /// Finds or starts the agent of this machine. Returns when it answers requests, or in the initramfs also when it waits.
 pub fn start(options: &AgentCommand) -> Exit {
     let name = &options.socket;
+    // A restart may have stopped waiting for the leave. The agent limits each of its steps.
+    while is_leaving(name) {
+        std::thread::sleep(WAITING_POLL);
+    }
     if let Some(exit) = ask(name) {
         if exit == Exit::Ok {
             println!("quorate agent: already running");
@@ -100,6 +105,11 @@ pub fn start(options: &AgentCommand) -> Exit {
 
 fn is_joining(name: &str) -> bool {
     Client::new(Some(name)).poll::<()>(SocketQuery::Reached(Goal::Member)).is_ok_and(|reply| reply.state != State::Done)
+}
+
+fn is_leaving(name: &str) -> bool {
+    let reply = Client::new(Some(name)).poll::<Left>(SocketQuery::Left);
+    reply.is_ok_and(|reply| reply.state != State::Failed && reply.value.is_none_or(|left| left.exits))
 }
 
 fn note(name: &str) -> PathBuf {

@@ -8,11 +8,11 @@ use crate::drv::arena::{CHUNK_BYTES, Usage};
 use crate::drv::os::reset;
 use crate::drv::sys::Arena;
 
-/// Size of the arena: 3.5 MiB in chunks. Unused pages cost no memory. A node reserves about 2.2 MiB, and 4 KiB more for
+/// Size of the arena: 8 MiB in chunks. Unused pages cost no memory. A node reserves about 3 MiB, and 4 KiB more for
 /// each path of a multipath device. The C library needs 32 KiB for each directory being read, which several threads may
 /// do at the same time.
-pub const ARENA_CHUNKS: usize = 1792;
-const _: () = assert!(ARENA_CHUNKS * CHUNK_BYTES == 7 << 19);
+pub const ARENA_CHUNKS: usize = 4096;
+const _: () = assert!(ARENA_CHUNKS * CHUNK_BYTES == 8 << 20);
 
 /// The heap of the process.
 pub static HEAP: Arena<ARENA_CHUNKS> = Arena::new();

@@ -2,6 +2,7 @@
 
 use super::Agent;
 use crate::agent::host::watchdog;
+use crate::agent::machine::Machine;
 use crate::agent::workload::leaving::Leaving;
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::Settings;
@@ -26,7 +27,16 @@ impl Agent {
         }
         probes.follow(cluster.qdisk.as_ref(), now.qdisk.as_ref(), emulate.as_deref());
         change::take_over(cluster, now);
+        self.data_names.follow(&self.cluster);
         self.fit_watchdog(clock::boottime_ms());
+    }
+
+    /// Follows the core's data disks. Runs before the core's actions are executed.
+    pub(super) fn follow_disks(&mut self) {
+        let Machine { disks, lockspaces, .. } = &mut *self.machine;
+        if disks.follow(&self.node, &self.cluster, self.emulate.as_deref()) {
+            lockspaces.iter().for_each(|lockspaces| lockspaces.cover(disks.active_names()));
+        }
     }
 
     /// Gives the watchdog a timeout that outlasts every pause that the other nodes tolerate.

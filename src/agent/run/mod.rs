@@ -34,13 +34,12 @@ use super::operator::hooks::Hooks;
 use super::operator::server::Server;
 use super::probes::Probes;
 use super::services::Resources;
+use super::storage::data_disks::DataDisks;
 use super::storage::devices;
-use super::storage::disks::{start_qdisk, start_target};
-use super::storage::multipath::Multipath;
+use super::storage::disks::start_qdisk;
 use super::workload::Workload;
 use super::workload::leaving::Leaving;
 use crate::api::absence;
-use crate::base::limits::DATA_DISKS_MAX;
 use crate::base::trace::Ring;
 use crate::base::{Incarnation, LockspaceError, NodeFailure, NodeId, Nonce, PrKey, Version};
 use crate::cluster::event::{Action, Actions, Boot, Event, Score, System};
@@ -49,13 +48,13 @@ use crate::cluster::trace::Trace;
 use crate::cluster::{Node, Settings};
 use crate::config::Cluster;
 use crate::config::check::EXAMPLE_KEY;
+use crate::drv::disk::claim::Claim;
 use crate::drv::dlm::OpenError;
 use crate::drv::dlm::plock;
 use crate::drv::net::udp::DATAGRAMS_PER_TURN;
 use crate::drv::os::{clock, process, program, reset, zone};
 use crate::heuristics::Note;
 use crate::scsi::PrError;
-use crate::scsi::paths::PathCount;
 use crate::ui::health::Onsets;
 use crate::ui::request::Request;
 use crate::ui::{AgentEvent, Pace};
@@ -92,6 +91,8 @@ pub struct Setup {
     pub socket: PathBuf,
     /// The reason for this machine's last reset, if pstore has it.
     pub last_words: Option<NodeFailure>,
+    /// The claims on the data disks of an earlier agent in this boot.
+    pub claims: Vec<Claim>,
 }
 
 /// A running agent.
@@ -103,7 +104,6 @@ pub struct Agent {
     /// Ids of the lockspaces that the kernel had joined at the last check.
     joined: heapless::Vec<u32, ENTRIES_MAX>,
     machine: Box<Machine>,
-    paths: [PathCount; DATA_DISKS_MAX],
     probes: Box<Probes>,
     /// The score last reported to the core.
     score: Score,
@@ -123,6 +123,7 @@ pub struct Agent {
     /// The file that tells commands that this node has left.
     left_file: PathBuf,
     cluster: Box<Cluster>,
+    data_names: devices::DataNames,
     configs: Box<Configs>,
     config_area: Option<ConfigArea>,
     config_file: ConfigFile,
@@ -137,6 +138,8 @@ pub struct Agent {
     shutdown: Option<Request>,
     /// The end of the pause that this node has announced.
     pause_until_ms: Option<u64>,
+    /// The kernel's counters of writes were saved before this node said that it writes no more.
+    has_counted_writes: bool,
     /// When the node left the cluster.
     ended_ms: Option<u64>,
     /// An operator request is in progress; the status does not reflect it yet.
@@ -158,22 +161,24 @@ pub struct Agent {
     console_pending: bool,
 }
 
+/// May a reset write to pstore first? With fencing by watchdog, other nodes rely on the time of a reset, so no firmware
+/// may delay it.
+fn saves_last_words(cluster: &Cluster, incarnation: Incarnation) -> bool {
+    incarnation != Incarnation::NONE && cluster.fencing.watchdog.is_none()
+}
+
 impl Agent {
     /// Binds the sockets, starts the threads, and allocates all memory that the agent will ever need.
     pub fn start(setup: Setup, mut consoles: Consoles) -> io::Result<Agent> {
-        let Setup { cluster, node, boot_id, emulate, workload, socket, last_words } = setup;
+        let Setup { cluster, node, boot_id, emulate, workload, socket, last_words, claims } = setup;
         zone::follow()?;
         let nonce = Nonce(clock::random_u64());
         let peers = Peers::bind(&cluster, node, nonce).map_err(|error| io::Error::other(error.to_string()))?;
-        let qdisk = devices::qdisk_opener(&cluster, node, emulate.as_deref()).map(start_qdisk).transpose()?;
-        let mut targets = heapless::Vec::new();
-        for index in 0..cluster.data.len() {
-            if let Some(opener) = devices::target_opener(&cluster, index, node, emulate.as_deref()) {
-                let multipath = Multipath::new(&cluster.data[index].device, cluster.timing.io_timeout_ms);
-                // Cannot fail, because the configuration has the same limit.
-                let _ = targets.push(start_target(index, opener, emulate.is_none().then_some(multipath))?);
-            }
-        }
+        process::raise_file_limit();
+        let data_names = devices::DataNames::default();
+        data_names.follow(&cluster);
+        let qdisk =
+            devices::qdisk_opener(&cluster, &data_names, node, emulate.as_deref()).map(start_qdisk).transpose()?;
         let lockspaces = start_lockspaces(&cluster, node, emulate.is_some());
         let probes = Probes::start(cluster.qdisk.as_ref(), emulate.as_deref())?;
         let hooks = Hooks::start(&cluster, node)?;
@@ -196,7 +201,7 @@ impl Agent {
         let workload = Workload::new(&cluster, emulate.clone(), workload, now_ms)?;
         let configs = Box::new(Configs::new(&cluster));
         let config_area =
-            devices::area_opener(&cluster, node, emulate.as_deref()).map(ConfigArea::start).transpose()?;
+            devices::area_opener(&cluster, &data_names, node, emulate.as_deref()).map(ConfigArea::start).transpose()?;
         let machine = Machine {
             nodes: cluster.nodes.iter().map(|node| node.id).collect(),
             incarnation: Incarnation::NONE,
@@ -206,7 +211,7 @@ impl Agent {
             image: Some(empty_image()),
             slot: Some(empty_slot(&cluster, node)),
             lockspaces,
-            targets,
+            disks: DataDisks::new(claims),
             refused: heapless::Deque::new(),
             workload,
             mark_boot: !emulated,
@@ -225,7 +230,6 @@ impl Agent {
             plocks,
             joined: heapless::Vec::new(),
             machine: Box::new(machine),
-            paths: Default::default(),
             score: probes.score(),
             probes: Box::new(probes),
             uplink: UplinkTests::start()?,
@@ -240,6 +244,7 @@ impl Agent {
             installed: None,
             left_file,
             cluster,
+            data_names,
             configs,
             config_area,
             config_file: ConfigFile::start()?,
@@ -250,6 +255,7 @@ impl Agent {
             mismatches: Mismatches::new(),
             shutdown: None,
             pause_until_ms: None,
+            has_counted_writes: false,
             ended_ms: None,
             request_pending: false,
             emulated,
@@ -380,9 +386,7 @@ impl Agent {
         if let Some(lockspaces) = &self.machine.lockspaces {
             ready |= lockspaces.poll_done(cx, self.takes_plock_requests()).is_ready();
         }
-        for target in &self.machine.targets {
-            ready |= target.poll_done(cx).is_ready();
-        }
+        ready |= self.machine.disks.poll(cx);
         ready |= self.probes.poll(cx) | self.uplink.poll(cx);
         ready |= self.hooks.poll(cx);
         ready |= self.consoles.poll(cx);
@@ -397,10 +401,10 @@ impl Agent {
         let step_ms = clock::boottime_ms();
         self.node.step(step_ms, event, &mut self.actions, &mut self.log);
         self.follow_config();
+        self.follow_disks();
         self.resources.follow(self.node.supervised(), &self.cluster);
         self.machine.incarnation = self.node.announced_incarnation();
-        // With fencing by watchdog, other nodes rely on the time of a reset, so no firmware may delay it.
-        if self.machine.incarnation != Incarnation::NONE && self.cluster.fencing.watchdog.is_none() {
+        if saves_last_words(&self.cluster, self.machine.incarnation) {
             reset::keep_last_words(PrKey::new(self.cluster.id, self.node.id(), self.machine.incarnation));
         }
         self.event_log.take_over(&self.log, self.node.departures(), step_ms);
@@ -514,11 +518,13 @@ impl Agent {
                 None => self.step(Event::QdiskWritten { op: done.op, result: done.result }),
             }
         }
-        for disk in 0..self.machine.targets.len() {
-            if let Some(done) = self.machine.targets[disk].collect() {
-                self.paths[disk] = done.paths;
+        for disk in self.machine.disks.indices().iter() {
+            if let Some(done) = self.machine.disks.collect(disk) {
                 self.step(Event::PrDone { disk: disk as u8, op: done.op, outcome: done.outcome });
             }
+        }
+        if let Some(disks) = self.machine.disks.withdraw(clock::boottime_ms(), &self.node, self.emulated) {
+            self.step(Event::Withdrawn(disks));
         }
     }
 
@@ -546,8 +552,8 @@ impl Agent {
                 Some(Refused::Lockspace(op)) => {
                     self.step(Event::LockspaceDone { op, result: Err(LockspaceError::Gone) })
                 }
-                Some(Refused::Pr { disk, op }) => {
-                    self.step(Event::PrDone { disk, op, outcome: Err(PrError::Stale) });
+                Some(Refused::Pr { disk, op, error }) => {
+                    self.step(Event::PrDone { disk, op, outcome: Err(error.unwrap_or(PrError::Stale)) });
                 }
             }
         }

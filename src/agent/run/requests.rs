@@ -1,6 +1,7 @@
 //! Executes operator requests and the steps of leaving the cluster.
 
 use super::Agent;
+use crate::agent::config::refusal::{Refusal, because};
 use crate::agent::machine::Machine;
 use crate::agent::workload::gate;
 use crate::agent::workload::leaving::{End, Leaving, Next};
@@ -8,6 +9,7 @@ use crate::base::directives::ServiceRequest;
 use crate::base::{NodeId, ServiceId};
 use crate::cluster::event::Event;
 use crate::drv::os::{process, reset};
+use crate::ui::disk_changes::{find_disk, reboot_reason};
 use crate::ui::request::{Request, ServiceCommand};
 use crate::ui::services::requests;
 
@@ -51,7 +53,10 @@ impl Agent {
         let fence_ms = u64::from(self.cluster.timing.fence_timeout_ms);
         match self.leaving.turn(now_ms, closed, *has_left || self.node.all_leave(), fence_ms) {
             Next::Wait => {}
-            Next::Ask => self.step(Event::Leave),
+            Next::Ask => {
+                self.count_writes();
+                self.step(Event::Leave);
+            }
             Next::Stay if !workload.is_closing() => {
                 log::error!("this node stays in the cluster, because a service did not stop in time; see `services`");
             }
@@ -69,6 +74,30 @@ impl Agent {
         }
     }
 
+    /// Saves the kernel's counters, by which the next agent sees whether this machine has written since.
+    fn count_writes(&mut self) {
+        self.has_counted_writes = self.machine.mark_boot && gate::count_writes().is_ok();
+    }
+
+    /// Tells the next agent in this boot whether it may join. Returns why it may not.
+    fn mark_end(&mut self, end: End) -> Option<Refusal> {
+        if end == End::Unasked {
+            self.count_writes();
+        }
+        let Machine { disks, mark_boot, boot_id, .. } = &*self.machine;
+        let obstacle = match reboot_reason(self.node.needs_reboot(), disks.infos()) {
+            None if *mark_boot && !self.has_counted_writes => Some(because("the kernel's counters were not saved")),
+            why => why.map(because),
+        };
+        // If this fails, the marker of the open gate remains, and the next start resets the machine, which is safe too.
+        let _ = match &obstacle {
+            _ if !mark_boot => Ok(()),
+            Some(why) => gate::mark_left(*boot_id, why),
+            None => gate::mark_clean(*boot_id, disks.active_names()),
+        };
+        obstacle
+    }
+
     /// Completes leaving. The process then only waits for hooks; PID 1 continues to answer requests.
     pub(super) fn end(&mut self, now_ms: u64, end: End) {
         if end.disarms(&self.cluster) {
@@ -76,16 +105,17 @@ impl Agent {
         } else {
             log::warn!("the watchdog will reset this machine, because the other nodes rely on it for fencing");
         }
-        if self.machine.mark_boot {
-            // If this fails, the marker of the open gate remains, and the next start resets the machine, which is safe
-            // too.
-            let _ = gate::mark_left(self.machine.boot_id);
-        }
+        let obstacle = self.mark_end(end);
         // Without the file, `quorate check` takes the missing agent for a fault.
         let _ = std::fs::write(&self.left_file, "");
         // In a single-node cluster there is no peer to ask, and none to fence us.
         let end = if self.cluster.nodes.len() == 1 { End::Left } else { end };
-        log::info!("{end}; {}", if self.shutdown.is_some() { "shutting down" } else { "reboot the machine to rejoin" });
+        match obstacle {
+            _ if self.shutdown.is_some() => log::info!("{end}; shutting down"),
+            _ if process::is_init() => log::info!("{end}; reboot the machine to rejoin"),
+            Some(why) => log::info!("{end}; it can join again only after a reboot, because {why}"),
+            None => log::info!("{end}; the next agent can join again"),
+        }
         if !process::is_init() || self.shutdown.is_some() {
             self.ended_ms = Some(now_ms);
         }
@@ -112,6 +142,9 @@ impl Agent {
                 self.step(Event::ServiceRequest(ServiceRequest { verb, service, node, force }));
             }
             Request::Admit(_) => node.into_iter().for_each(|node| self.step(Event::Admit(node))),
+            Request::GiveUp(name) => {
+                find_disk(&self.cluster, name.as_str()).into_iter().for_each(|disk| self.step(Event::GiveUp(disk)));
+            }
             Request::Dismiss => self.step(Event::Dismiss),
             Request::ExpectPause(seconds) => {
                 self.pause_until_ms = Some(now_ms + u64::from(seconds) * 1000);

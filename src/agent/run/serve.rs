@@ -57,7 +57,6 @@ impl Agent {
             plocks,
             leaving,
             pace,
-            paths,
             mismatches,
             host,
             ..
@@ -107,7 +106,7 @@ impl Agent {
                 versions: gossip.versions(),
                 old_key: node.settings().nodes.iter().filter(|peer| machine.peers.keys().is_behind(*peer)).collect(),
                 mismatches,
-                paths,
+                disks: machine.disks.infos(),
                 refused_config: refused.as_ref().map(|(config, why)| (*config, why.as_str())),
                 emulated,
                 is_init: process::is_init(),
@@ -153,6 +152,7 @@ impl Agent {
                     | Request::Admit(name) => snapshot.find(&name),
                     Request::Service(command) => requests::resolve(&command, snapshot).and_then(|request| request.node),
                     Request::Leave
+                    | Request::GiveUp(_)
                     | Request::LeaveNow
                     | Request::Dismiss
                     | Request::ExpectPause(_)
@@ -183,7 +183,9 @@ impl Agent {
                     }
                     SocketQuery::Installed(version) => {
                         installed.set(Some(Version::written(version)));
-                        let due = format_args!("the agent runs version {VERSION} until the next boot of this node");
+                        let due = format_args!(
+                            "the agent runs version {VERSION} until it is restarted; see `quorate rolling --help`"
+                        );
                         let state = if version == VERSION { State::Done } else { State::Waiting };
                         return reply::plain(out, |text| reply::outcome(state, due, text));
                     }

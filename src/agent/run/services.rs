@@ -3,6 +3,7 @@
 use super::Agent;
 use crate::agent::host::system::Host;
 use crate::agent::workload::leaving::Leaving;
+use crate::base::DiskSet;
 use crate::cluster::event::{Event, System};
 use crate::drv::os::clock;
 
@@ -33,6 +34,8 @@ impl Agent {
             self.step(Event::System(system));
         }
         let shutting_down = matches!(self.host, Host::Down(_));
-        self.resources.turn(clock::boottime_ms(), self.node.service_lease_ms(), shutting_down, &self.cluster);
+        // Watchdogs fence on every disk at once.
+        let active = if self.cluster.fencing.watchdog.is_some() { DiskSet::ALL } else { self.machine.disks.active() };
+        self.resources.turn(clock::boottime_ms(), self.node.service_lease_ms(), shutting_down, &self.cluster, active);
     }
 }

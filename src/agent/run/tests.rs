@@ -21,7 +21,8 @@ impl Lone {
         // The kernel chooses the port.
         cluster.nodes[0].addresses[0].port = 0;
         let (node, emulate, socket) = (cluster.nodes[0].id, Some(dir.display().to_string()), dir.join("socket"));
-        let setup = Setup { cluster, node, boot_id: 1, emulate, workload: false, socket, last_words: None };
+        let setup =
+            Setup { cluster, node, boot_id: 1, emulate, workload: false, socket, last_words: None, claims: Vec::new() };
         let mut agent = Agent::start(setup, Consoles::none()).unwrap();
         agent.machine.lockspaces = Some(Lockspaces::fake());
         // The children of this process belong to other tests.
@@ -114,4 +115,13 @@ fn a_node_does_not_leave_while_its_workload_runs() {
     agent.machine.workload.fake_workload(None);
     agent.leave_further(2);
     assert_eq!((agent.leaving, agent.shutdown), (Leaving::Gone, Some(Request::Poweroff)));
+}
+
+#[test]
+fn no_firmware_is_called_before_a_reset_that_fences() {
+    let plan = Loopback { name: "a", id: 1, nodes: 2, first_port: 9000, key: [7; 32], data: "d", qdisk: Some("q") };
+    let mut cluster = plan.cluster().unwrap();
+    assert!(saves_last_words(&cluster, Incarnation(1)));
+    cluster.fencing.watchdog = Some(crate::config::defaults::WATCHDOG);
+    assert!(!saves_last_words(&cluster, Incarnation(1)));
 }

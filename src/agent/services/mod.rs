@@ -167,7 +167,8 @@ impl Resources {
     }
 
     /// Passes the lease on, and begins the operation that has waited longest. One process per turn keeps turns short.
-    pub fn turn(&mut self, now_ms: u64, lease_ms: u64, shutting_down: bool, cluster: &Cluster) {
+    /// `active`: the data disks that may be used.
+    pub fn turn(&mut self, now_ms: u64, lease_ms: u64, shutting_down: bool, cluster: &Cluster, active: DiskSet) {
         self.runners.iter_mut().for_each(|runner| runner.tend(lease_ms, now_ms));
         let all = self.runners.iter_mut().zip(&self.services);
         let ready = all.filter_map(|(runner, (service, _))| Some((runner.ready()?, runner, service)));
@@ -178,6 +179,10 @@ impl Resources {
                 Kind::Mount { device, directory, .. } => Some([device, directory]),
                 _ => None,
             });
+            let in_use = || cluster.disks().enumerate().filter(|(_, (index, _))| active.contains(*index));
+            // A service that is stopped by an earlier definition may have positions of an earlier file.
+            let listed = cluster.services.iter().find(|now| now.name == service.name).and_then(|now| now.disks);
+            let is_listed = |at: usize| listed.is_none_or(|listed| listed.contains(at));
             Task {
                 op: job.op,
                 operation: job.operation,
@@ -196,8 +201,8 @@ impl Resources {
                 limit_ms: job.deadline.left_ms(),
                 lease_ms,
                 node: cluster.node(self.node).map(|node| node.name.clone()).unwrap_or_default(),
-                data: cluster.data.iter().map(|disk| disk.device.clone()).collect(),
-                disks: service.disks.unwrap_or(DiskSet::ALL),
+                data: in_use().map(|(_, (_, disk))| disk.device.clone()).collect(),
+                disks: in_use().enumerate().filter(|(_, (at, _))| is_listed(*at)).map(|(own, _)| own).collect(),
                 emulated: self.emulated,
                 shutting_down,
             }

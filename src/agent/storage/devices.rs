@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rustix::io::Errno;
 
@@ -75,6 +76,9 @@ struct Sg {
 impl Target for Sg {
     /// Refuses to register one path of a dm-multipath map. This is reached only if `Multipath` cannot manage the map.
     fn command(&mut self, command: &PrCommand) -> PrOutcome {
+        let lists =
+            matches!(command, PrCommand::ReportCapabilities | PrCommand::Register { .. } | PrCommand::Confirm { .. });
+        let turn = lists.then(multipath::lock_listing);
         match command {
             PrCommand::ReportCapabilities | PrCommand::Register { .. } if scan::multipath_map(&self.path).is_some() => {
                 return Err(PrError::Multipath);
@@ -96,6 +100,7 @@ impl Target for Sg {
             }
             _ => {}
         }
+        drop(turn);
         self.disk.execute(command, self.timeout_ms)
     }
 }
@@ -112,15 +117,38 @@ impl Target for EmuDisk {
     }
 }
 
+/// The names of the data disks in the active configuration. The search for a quorum disk by its label skips them.
+#[derive(Clone, Default)]
+pub struct DataNames(Arc<Mutex<Vec<String>>>);
+
+impl DataNames {
+    /// Takes those of this configuration.
+    pub fn follow(&self, cluster: &Cluster) {
+        *self.lock() = cluster.data.iter().map(|data| data.device.as_str().into()).collect();
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<String>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 /// Returns a function that locates the quorum disk. It searches again on each call.
-fn qdisk_path(cluster: &Cluster, emulate: Option<&str>) -> Option<impl FnMut() -> io::Result<PathBuf> + Send + use<>> {
+fn qdisk_path(
+    cluster: &Cluster,
+    data: &DataNames,
+    emulate: Option<&str>,
+) -> Option<impl FnMut() -> io::Result<PathBuf> + Send + use<>> {
     let name = cluster.qdisk.as_ref()?.device.clone();
     let dir = emulate.map(PathBuf::from);
     let emulated = emulate.map(|dir| emulated_path(dir, &name));
-    let data: Vec<_> = cluster.data.iter().map(|data| data.device.clone()).collect();
+    let data = data.clone();
     let expect = Expect::of(cluster)?;
     Some(move || match (DeviceName::of(&name), &emulated) {
-        (DeviceName::Label(_), _) => labelled(&expect, &data, dir.as_deref()),
+        (DeviceName::Label(_), _) => {
+            // The search may block, and the main loop takes this lock.
+            let names = data.lock().clone();
+            labelled(&expect, &names, dir.as_deref())
+        }
         (_, Some(path)) => Ok(path.clone()),
         (_, None) => path_of(&name),
     })
@@ -132,9 +160,14 @@ fn lun_below(cluster: &Cluster, emulate: Option<&str>) -> Option<PathBuf> {
 }
 
 /// Returns a function that opens the quorum disk; `None` if none is configured.
-pub fn qdisk_opener(cluster: &Cluster, node: NodeId, emulate: Option<&str>) -> Option<Opener<dyn Qdisk>> {
+pub fn qdisk_opener(
+    cluster: &Cluster,
+    data: &DataNames,
+    node: NodeId,
+    emulate: Option<&str>,
+) -> Option<Opener<dyn Qdisk>> {
     let name = cluster.qdisk.as_ref()?.device.clone();
-    let mut path = qdisk_path(cluster, emulate)?;
+    let mut path = qdisk_path(cluster, data, emulate)?;
     let expect = Expect::of(cluster)?;
     let lun = lun_below(cluster, emulate);
     let mut reported = None;
@@ -196,8 +229,13 @@ impl Area for KeptOn {
 }
 
 /// Returns a function that opens the configuration area of the quorum disk.
-pub fn area_opener(cluster: &Cluster, node: NodeId, emulate: Option<&str>) -> Option<Opener<dyn Area>> {
-    let mut path = qdisk_path(cluster, emulate)?;
+pub fn area_opener(
+    cluster: &Cluster,
+    data: &DataNames,
+    node: NodeId,
+    emulate: Option<&str>,
+) -> Option<Opener<dyn Area>> {
+    let mut path = qdisk_path(cluster, data, emulate)?;
     let expect = Expect::of(cluster)?;
     let lun = lun_below(cluster, emulate);
     Some(Box::new(move || {
@@ -208,22 +246,19 @@ pub fn area_opener(cluster: &Cluster, node: NodeId, emulate: Option<&str>) -> Op
 }
 
 /// Returns a function that opens a data disk.
-pub fn target_opener(
-    cluster: &Cluster,
-    index: usize,
-    node: NodeId,
-    emulate: Option<&str>,
-) -> Option<Opener<dyn Target>> {
-    let name = cluster.data.get(index)?.device.clone();
+pub fn target_opener(cluster: &Cluster, name: &str, node: NodeId, emulate: Option<&str>) -> Opener<dyn Target> {
+    let name = String::from(name);
     let emulated = emulate.map(|dir| emulated_path(dir, &name));
     let timeout_ms = cluster.timing.io_timeout_ms;
     let (mut reported, mut identity) = (None, scan::Identity::default());
-    Some(Box::new(move || {
+    Box::new(move || {
         let opened: io::Result<Box<dyn Target>> = if let Some(path) = &emulated {
             EmuDisk::open(path, nexus_of(node)).map(|disk| Box::new(disk) as _)
         } else {
-            path_of(&name).and_then(|path| {
-                identity.check(&path)?;
+            let turn = multipath::lock_listing();
+            let found = path_of(&name).and_then(|path| identity.check(&path).map(|()| path));
+            drop(turn);
+            found.and_then(|path| {
                 if let Some(namespace) = NvmeDisk::open(&path)? {
                     return Ok(Box::new(namespace) as _);
                 }
@@ -233,7 +268,7 @@ pub fn target_opener(
         };
         log_once(&mut reported, "data disk", &name, &opened);
         opened
-    }))
+    })
 }
 
 /// Finds the quorum disk by label among the disks of this machine, or in emulation among the files in the directory.

@@ -34,7 +34,7 @@ pub trait Target: Send {
 pub type Opener<D> = Box<dyn FnMut() -> io::Result<Box<D>> + Send>;
 
 /// "Medium not present", returned while the device cannot be opened. The command was not sent and can be retried.
-const NOT_THERE: PrError = PrError::NotReady { asc: 0x3a, ascq: 0 };
+pub const NOT_THERE: PrError = PrError::NotReady { asc: 0x3a, ascq: 0 };
 
 /// A job for the quorum disk's thread.
 pub struct QdiskJob {

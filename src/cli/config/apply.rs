@@ -9,16 +9,17 @@ use super::difference::{Changes, version_stands};
 use super::load::{load_and_warn, warn_of_mistakes};
 use super::preview::{affected, losses, preview};
 use super::services::approvals;
-use super::{file, running};
+use super::{disks, file, running};
 use crate::api::reply::Activation;
-use crate::api::report::Services;
+use crate::api::report::{Services, Status};
 use crate::api::{Client, Exit, Failure, Reply, State};
 use crate::base::ConfigStamp;
 use crate::cli::control::service::DONE_WITHIN_S;
+use crate::cli::control::wait::await_disks;
 use crate::cli::term::{Wait, confirm, print_error, print_text};
 use crate::cluster::Settings;
 use crate::config::Cluster;
-use crate::config::change::allowed;
+use crate::config::change::{self, allowed};
 use crate::ui::messages::Count;
 use crate::ui::query::SocketQuery;
 
@@ -47,7 +48,7 @@ pub(super) struct Apply {
     /// only show what would change
     #[argh(switch)]
     dry_run: bool,
-    /// apply it even if a running service is known not to start again
+    /// apply it even if a running service is known not to start again, or a data disk seems wrong
     #[argh(switch)]
     force: bool,
     /// do not ask
@@ -83,6 +84,13 @@ impl Apply {
                 if !running.services.is_empty() {
                     self.refuse_losses(&losses(&running, cluster, &present, &agent.report()?))?;
                 }
+                if running.data != cluster.data {
+                    // A node that waits for a later configuration may have to skip some.
+                    let status: Status = agent.report()?;
+                    let step = status.gate_open.map_or(Ok(()), |_| change::disks(&running, cluster));
+                    step.map_err(|why| (Exit::Config, format!("{}: {why}", path.display())))?;
+                    self.refuse_losses(&if status.emulated { Vec::new() } else { disks::mistakes(&running, cluster) })?;
+                }
                 services.extend(affected(&running, cluster, &present).map(|(name, _)| name));
                 lines = approvals(&running, cluster);
                 warn_of_removed(&running, cluster);
@@ -107,7 +115,10 @@ impl Apply {
         }
         send(agent, &blob)?;
         match self.follow(Settings::from_cluster(cluster).stamp(), &lines)? {
-            Exit::Ok => self.follow_services(&services),
+            Exit::Ok => {
+                await_disks(agent, Wait::new("quorate config", self.timeout.unwrap_or(DONE_WITHIN_S)))?;
+                self.follow_services(&services)
+            }
             exit => Ok(exit),
         }
     }
@@ -167,8 +178,9 @@ impl Apply {
             }
             if now >= until {
                 print_error(
-                    "Gave up waiting. The agents continue: the configuration comes into force as soon as all members \
-                     have it. If one refuses it, `quorate config status` on that node shows why.",
+                    "Gave up waiting. The agents continue as soon as they can, unless you apply a higher version. \
+                     Until then, no node can begin to use a data disk that this one removes. \
+                     `quorate config status` on each node shows what it waits for, or why it refuses.",
                 );
                 return Ok(Exit::Timeout);
             }

@@ -512,7 +512,7 @@ impl<'a> Import<'a> {
         }
         if seen.is_empty() {
             self.line(
-                "\n# The disks that carry reservations: up to eight, the first decides.\n# [[data]]\n# device = \
+                "\n# The disks that carry reservations: up to 64, the first decides.\n# [[data]]\n# device = \
                 \"lun:0\"",
             );
             self.blank.push("[[data]] (--data DEVICE)".into());

@@ -5,6 +5,7 @@
 
 mod apply;
 mod difference;
+mod disks;
 mod edit;
 mod file;
 mod import;

@@ -9,8 +9,9 @@ use crate::api::reply::Left;
 use crate::api::report::Status;
 use crate::api::{Client, Exit, Failure, Reply, socket};
 use crate::cli::term::{self, Wait, finish, print_text};
+use crate::drv::disk::claim::{self, Claim};
 use crate::ui::query::{Query, SocketQuery};
-use crate::ui::request::{NodeName, Request, pause_s};
+use crate::ui::request::{NodeName, Request, Word, pause_s};
 
 /// Default time to wait for a fence, in seconds.
 pub(in crate::cli) const FENCED_WITHIN_S: u64 = 40;
@@ -94,6 +95,31 @@ about_node!(
     "Admit a node at once that is kept out after repeated failures. Exit code 1: refused."
 );
 
+/// DANGER: go on without a data disk that is dead for all nodes. They delete its devices, and fences no longer cover
+/// it. Exit code 1: refused.
+#[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
+#[argh(subcommand, name = "give-up")]
+pub struct GiveUpCommand {
+    /// the disk, by its device or id in the configuration
+    #[argh(positional)]
+    pub disk: String,
+    /// do not ask
+    #[argh(switch, short = 'y')]
+    pub yes: bool,
+    /// the agent's socket, if several run (default: the only one)
+    #[argh(option)]
+    pub socket: Option<String>,
+}
+
+impl GiveUpCommand {
+    /// Sends the request.
+    pub fn run(&self) -> Exit {
+        let name = word(&self.disk).ok_or((Exit::Usage, "that cannot be a disk; `quorate keys` lists them".into()));
+        let agent = Client::new(self.socket.as_deref());
+        finish("quorate give-up", name.and_then(|name| send(agent, Request::GiveUp(name), self.yes)))
+    }
+}
+
 /// End this node's alarms about past faults, which `status` shows until then. Alarms about a present fault stay.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "dismiss")]
@@ -138,6 +164,9 @@ pub struct LeaveCommand {
     /// refuse if the cluster fences by watchdog, which resets a machine that has left
     #[argh(switch)]
     pub no_reset: bool,
+    /// refuse unless a new agent can join without a reboot, so also while a data disk is in use
+    #[argh(switch)]
+    pub to_restart: bool,
     /// seconds to wait (default: until the agent has left or given up)
     #[argh(option)]
     pub timeout: Option<u64>,
@@ -218,10 +247,15 @@ impl LeaveCommand {
     }
 
     fn leave(&self, agent: Client<'_>, tool: &str) -> Result<Exit, Failure> {
-        let request = if self.now { Request::LeaveNow } else { Request::Leave };
-        if self.no_reset && agent.report::<Status>()?.fences_by_watchdog {
+        let status = (self.no_reset || self.to_restart).then(|| agent.report::<Status>()).transpose()?;
+        if self.no_reset && status.as_ref().is_some_and(|status| status.fences_by_watchdog) {
             return Err((Exit::No, Self::WOULD_RESET.into()));
         }
+        let restarting = status.filter(|_| self.to_restart);
+        let _claims = restarting.as_ref().map(|status| prepare_restart(agent, status)).transpose()?;
+        // Nobody loses quorum with a node that is alone, or not a member.
+        let is_alone = restarting.is_some_and(|status| status.nodes <= 1 || status.stage == "joining");
+        let request = if self.now || is_alone { Request::LeaveNow } else { Request::Leave };
         if self.dry_run {
             return show_consequences(agent, request);
         }
@@ -244,11 +278,30 @@ impl LeaveCommand {
     }
 }
 
-fn name(word: &str) -> Result<NodeName, Failure> {
-    let why = || format!("`{word}` cannot be a node's name; `quorate nodes` lists them");
-    // The request is a line of words.
-    let is_word = !word.is_empty() && !word.contains(char::is_whitespace);
-    NodeName::of(word).filter(|_| is_word).ok_or_else(|| (Exit::Usage, why()))
+fn name(text: &str) -> Result<NodeName, Failure> {
+    word(text).ok_or_else(|| (Exit::Usage, format!("`{text}` cannot be a node's name; `quorate nodes` lists them")))
+}
+
+/// A request is a line of words.
+fn word<const N: usize>(text: &str) -> Option<Word<N>> {
+    Word::of(text).filter(|_| !text.is_empty() && !text.contains(char::is_whitespace))
+}
+
+/// Fails unless a new agent could join after this one has left. Until then the claims keep the data disks unused.
+fn prepare_restart(agent: Client<'_>, status: &Status) -> Result<Vec<Claim>, Failure> {
+    let stays = |why| (Exit::No, format!("this node stays, because it could not join again without a reboot: {why}"));
+    status.needs_reboot.clone().map_or(Ok(()), |why| Err(stays(why)))?;
+    // Such a node has nothing to lose, and its agent may have the claims itself.
+    if status.gate_open.is_none() {
+        return Ok(Vec::new());
+    }
+    let names = agent.query::<Vec<String>>(SocketQuery::DataDisks)?.into_value()?;
+    let claim = |name: &String| {
+        let device = claim::find(name).map_err(|error| error.to_string());
+        let claimed = device.and_then(|device| device.as_deref().map(claim::claim).transpose());
+        claimed.map_err(|why| stays(format!("data disk {name} is in use: {why}"))).transpose()
+    };
+    names.iter().filter_map(claim).collect()
 }
 
 /// Sends the request, after the operator has confirmed it unless that `is_confirmed` already.

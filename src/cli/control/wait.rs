@@ -4,8 +4,11 @@ use std::time::{Duration, Instant};
 
 use argh::{ArgsInfo, FromArgs};
 
-use crate::api::{Client, Exit, Reply, State};
-use crate::cli::term::finish;
+use crate::api::report::Keys;
+use crate::api::{Client, Exit, Failure, Reply, State};
+use crate::cli::term::{Wait, finish};
+use crate::cluster::event::DiskRole;
+use crate::ui::disk_changes::role_name;
 use crate::ui::query::{Goal, SocketQuery};
 
 /// Polling interval.
@@ -21,6 +24,9 @@ pub struct WaitCommand {
     /// until there is quorum
     #[argh(switch)]
     pub quorate: bool,
+    /// until the data disks that were added may be used
+    #[argh(switch)]
+    pub disks: bool,
     /// timeout in seconds (default: none)
     #[argh(option)]
     pub timeout: Option<u64>,
@@ -38,13 +44,31 @@ impl WaitCommand {
         let goal = match (self.active, self.quorate) {
             (true, _) => Goal::Active,
             (false, true) => Goal::Quorate,
+            (false, false) if self.disks => return self.await_disks(),
             (false, false) => {
-                eprintln!("quorate wait: use --active or --quorate");
+                eprintln!("quorate wait: use --active, --quorate or --disks");
                 return Exit::Usage;
             }
         };
         let progress_every = self.progress.map(Duration::from_secs);
-        wait_with_progress(self.socket.as_deref(), goal, self.timeout, progress_every, "quorate wait")
+        match wait_with_progress(self.socket.as_deref(), goal, self.timeout, progress_every, "quorate wait") {
+            Exit::Ok if self.disks => self.await_disks(),
+            exit => exit,
+        }
+    }
+
+    fn await_disks(&self) -> Exit {
+        let wait = Wait::new("quorate wait", self.timeout.unwrap_or(u64::MAX));
+        finish("quorate wait", await_disks(Client::new(self.socket.as_deref()), wait).map(|()| Exit::Ok))
+    }
+}
+
+/// Waits until no data disk is pending. The administrator's next command may be a `vgextend`.
+pub(in crate::cli) fn await_disks(agent: Client<'_>, mut wait: Wait<'_>) -> Result<(), Failure> {
+    loop {
+        let Keys { disks } = agent.report()?;
+        let Some(disk) = disks.iter().find(|disk| disk.role == role_name(DiskRole::Pending)) else { return Ok(()) };
+        wait.pause(&format!("{} may not be used yet; `quorate status` says why", disk.device))?;
     }
 }
 

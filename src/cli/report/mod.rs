@@ -132,7 +132,7 @@ impl ReportCommand {
 }
 
 /// The `[USER@]HOST` of each node that is not this machine.
-fn other_nodes() -> Result<Vec<String>, String> {
+pub(super) fn other_nodes() -> Result<Vec<String>, String> {
     let bytes = fs::read(INSTALLED).map_err(|why| why.to_string());
     let cluster = bytes.and_then(|bytes| blob::decode(&bytes).map_err(|why| why.to_string()));
     let cluster = cluster.map_err(|why| format!("Cannot read {INSTALLED} ({why}). Name the other machines."))?;

@@ -187,6 +187,7 @@ fn leave(socket: Option<&str>, options: &Options<'_>) -> ExitCode {
     }
     waited(
         LeaveCommand {
+            to_restart: false,
             yes: true,
             dry_run: false,
             now,

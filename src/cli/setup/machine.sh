@@ -116,7 +116,9 @@ for script in init-bottom/dropbear local-bottom/clevis; do
 done
 
 [ -z "$agent" ] || fact "gate $(quorate gate --json)"
-[ ! -e "/run/quorate/gate-$(echo "$boot" | tr -d -)" ] || echo gate-was-open
+[ -z "$agent" ] || quorate wait --disks --timeout 0 || [ $? != 7 ] || echo disk-pending
+marker=/run/quorate/gate-$(echo "$boot" | tr -d -)
+[ ! -e "$marker" ] || [ "$(head -n1 "$marker")" = clean ] || echo gate-was-open
 fact "source $(sha256sum </etc/quorate/cluster.toml)"
 sed -n 's/^ *version *= *\([0-9]*\).*/source-version \1/p' /etc/quorate/cluster.toml
 fact "config $(od -An -v -tx1 /etc/quorate/config | tr -d ' \n')"

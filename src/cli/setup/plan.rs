@@ -279,13 +279,19 @@ impl Planner<'_> {
 
     fn apply(&self, plan: &mut Plan) {
         let is_behind = |machine: &Survey| machine.has("member") && self.runs_older(machine);
-        let Some(at) = self.machines.iter().position(is_behind) else { return };
+        let Some(at) = self.machines.iter().position(is_behind) else {
+            // An earlier run has given up waiting. Success must still mean that the disks may be used.
+            return plan.on_each(self.machines, "Wait for the new data disks", Action::Run, &|machine| {
+                machine.has("disk-pending").then(|| "quorate wait --disks --timeout 180".into())
+            });
+        };
         if let Some(before) = self.machines[at].installed().filter(|before| before.version < self.cluster.version) {
             let stop = "stop it first: on every node, unmount the shared file systems and run `quorate leave --now`. \
                         Then run `quorate setup --start reboot`";
             let next = Settings::from_cluster(self.cluster);
             let added = next.nodes.without(Settings::from_cluster(&before).nodes);
-            if let Err(why) = change::allowed_or(&before, self.cluster, self.cluster.nodes[0].id, stop) {
+            let allowed = change::allowed_or(&before, self.cluster, self.cluster.nodes[0].id, stop);
+            if let Err(why) = allowed.and_then(|()| change::disks(&before, self.cluster)) {
                 plan.refuse(format!("{SOURCE}: {why}."));
             } else if expected(&next) - votes_of(&next, added) < quorum(&next) {
                 plan.refuse(format!(
@@ -355,7 +361,7 @@ impl Planner<'_> {
             plan.warn(format!("{names} can join only after a reboot. `quorate setup --start reboot` does that."));
         }
         plan.on_each(self.machines, "Start the agent", Action::Run, &|machine| {
-            (!machine.has("agent") && !self.needs_reboot(machine)).then(|| "systemctl start quorate.service".into())
+            (!machine.has("agent") && !self.needs_reboot(machine)).then(|| "systemctl restart quorate.service".into())
         });
         self.join(&|machine| !self.needs_reboot(machine), plan);
     }

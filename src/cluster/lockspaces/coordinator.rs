@@ -13,7 +13,7 @@ const FAILED_PAUSE_MS: u64 = 2_000;
 /// Pages of the longest report.
 const PAGES_MAX: u8 = LOCKSPACES_MAX.div_ceil(PAGE_LOCKSPACES_MAX) as u8;
 /// A bit for each of them.
-const ALL_PAGES: u8 = (1 << PAGES_MAX) - 1;
+const ALL_PAGES: u16 = u16::MAX >> (u16::BITS - PAGES_MAX as u32);
 
 /// Orders to send: the receivers, the change, the lockspace, and the order. At most one for each lockspace.
 pub type Orders = Vec<(NodeSet, Change, LockspaceName, LockspaceOrder), LOCKSPACES_MAX>;
@@ -30,7 +30,7 @@ pub struct LockspaceCoordinator {
     announced_version: [u32; NODES_MAX],
     reported_version: [u32; NODES_MAX],
     /// By node: a bit for each page of that report that has not arrived.
-    missing_pages: [u8; NODES_MAX],
+    missing_pages: [u16; NODES_MAX],
     /// Nodes that have reported a lockspace for which there was no room.
     truncated: NodeSet,
     lockspaces: Table<Lockspace>,
@@ -131,7 +131,7 @@ impl LockspaceCoordinator {
             self.missing_pages[from.index()] = ALL_PAGES;
             self.lockspaces.iter_mut().flatten().for_each(|lockspace| lockspace.reports[from.index()] = None);
         }
-        self.missing_pages[from.index()] &= ((1 << count) - 1) & !(1 << index);
+        self.missing_pages[from.index()] &= ALL_PAGES >> (PAGES_MAX - count) & !(1 << index);
         for report in page.lockspaces.iter().flatten() {
             match self.find_or_add(report.name) {
                 Some(lockspace) => lockspace.record(from, report),

@@ -19,6 +19,8 @@ pub struct Lockspaces {
     lockspaces: LocalLockspaces,
     /// View and version of the last report.
     reported: (ViewId, u32),
+    /// After a report of several pages, the next change is not reported before this time.
+    report_ms: u64,
     coordinator: LockspaceCoordinator,
 }
 
@@ -43,6 +45,7 @@ impl Lockspaces {
         Lockspaces {
             lockspaces: LocalLockspaces::new(),
             reported: (ViewId::ZERO, 0),
+            report_ms: 0,
             coordinator: LockspaceCoordinator::new(),
         }
     }
@@ -57,9 +60,13 @@ impl Lockspaces {
         self.version() == 0 || self.lockspaces.status().next().is_none()
     }
 
-    /// When a command has to be tried again.
+    /// When a command has to be tried again, or a change may be reported.
     pub fn retry_ms(&self, cx: &Cx) -> Option<u64> {
-        self.lockspaces.retry_ms(cx.now_ms).into_iter().chain(self.coordinator.retry_ms(cx.now_ms)).min()
+        let report_ms = Some(self.report_ms).filter(|at_ms| *at_ms > cx.now_ms);
+        [self.lockspaces.retry_ms(cx.now_ms), self.coordinator.retry_ms(cx.now_ms), report_ms]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     pub fn gate_opened(&mut self) {
@@ -144,8 +151,13 @@ impl Lockspaces {
             step.progressed = true;
         }
         let report = (node.view.id, self.version());
-        if self.version() > 0 && core::mem::replace(&mut self.reported, report) != report {
+        let may_report = self.version() > 0 && cx.now_ms >= self.report_ms;
+        if may_report && core::mem::replace(&mut self.reported, report) != report {
             self.send_report(&node, step);
+            // Each change sends all pages. The coordinator gets about one a millisecond, or they would crowd out the
+            // heartbeats while all members recover many lockspaces.
+            let pause_ms = (self.lockspaces.report(&node).count() as u64 - 1) * node.view.members.count() as u64;
+            self.report_ms = if pause_ms > 0 { cx.now_ms + pause_ms } else { 0 };
         }
     }
 

@@ -7,42 +7,39 @@ use super::Node;
 use crate::base::{Incarnation, NodeId, NodeSet, Nonce, Phase, View, ViewId};
 use crate::cluster::event::SelfFence;
 use crate::cluster::policy::election;
-use crate::cluster::rules::proof::Proof;
+use crate::cluster::rules::proof::{Commands, Proof};
 use crate::cluster::rules::{exclusion, gate, lease, paxos, proof, quorum, register};
 use crate::cluster::state::proposer::{Activation, Announcement, Check, CheckFor};
 use crate::cluster::step::Step;
 use crate::cluster::trace::Trace;
-use crate::scsi::PrCommand;
 use crate::wire::{EvictionRequest, Message};
 
 impl Node {
     // ---- the coordinator --------------------------------------------------------------------------------------------
 
-    /// Drives the view that this node leads towards activation; once it is active, answers joining members. Returns the
-    /// next command of the proof, with the index of its data disk.
-    pub(super) fn poll_activation(&mut self, step: &mut Step<'_>) -> Option<(usize, PrCommand)> {
-        let view = *quorum::led_view(&self.state)?;
+    /// Drives the view that this node leads towards activation; once it is active, answers joining members. Adds the
+    /// next commands of the proof to `commands`.
+    pub(super) fn poll_activation(&mut self, commands: &mut Commands, step: &mut Step<'_>) {
+        let Some(&view) = quorum::led_view(&self.state) else { return };
         if self.state.member.is_active() {
             self.open_own_gate(step);
-            self.poll_joins(&view, step);
-            return None;
+            return self.poll_joins(&view, step);
         }
-        match self.prove(&view, step) {
+        match self.prove(&view, commands, step) {
             Proof::Done => self.activation(&view, step),
             Proof::KeyGone(disk) => self.self_fence(SelfFence::KeyGone { disk }, step),
             _ if !self.cx.is_over() && election::gives_up_fencing(&self.cx, &self.state, &view) => {
                 step.trace(Trace::CannotFence);
                 self.policy.election.yield_fencing(&self.cx);
                 self.step_down(step);
+                commands.clear();
             }
-            Proof::Command(disk, command) => return Some((disk, command)),
-            Proof::Wait => {}
+            Proof::Command(_) | Proof::Wait => {}
         }
-        None
     }
 
     /// Advances the proof that the victims of the view are fenced.
-    fn prove(&mut self, view: &View, step: &mut Step<'_>) -> Proof {
+    fn prove(&mut self, view: &View, commands: &mut Commands, step: &mut Step<'_>) -> Proof {
         if !register::is_registered(&self.state) {
             return Proof::Wait;
         }
@@ -50,12 +47,18 @@ impl Node {
         // The leadership check must follow this node's last REGISTER. Then either the check detects the newer term, or
         // that term's coordinator sees this node's key and removes it before activating its view.
         if !self.leadership_check(view, CheckFor::Fencing, step) {
+            // A path of the quorum disk fails over. If the others can do without it, they get a view without it.
+            if view.holds_qdisk && !self.state.qdisk.is_usable(&self.cx) {
+                self.state.proposer.excuse_delay(self.cx.now_ms);
+            }
             return Proof::Wait;
         }
         let Node { cx, state, .. } = self;
         let activation = state.proposer.begin_proof(step.counters.op);
         state.disks.note_ordered_keys(cx, view, |index| activation.keys_after(index));
-        let (keys, fenced) = proof::of_keys(cx, state, view);
+        let (keys, fenced, next) = proof::of_keys(cx, state, view);
+        *commands = next;
+        state.proposer.record_fenced(fenced, cx.now_ms);
         state.disks.begin_drain(cx, fenced, step);
         if keys != Proof::Done {
             return keys;

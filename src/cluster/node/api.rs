@@ -5,14 +5,14 @@ use heapless::Vec;
 use super::Node;
 use crate::base::directives::ServiceRequest;
 use crate::base::limits::LOCKSPACES_MAX;
-use crate::base::{ConfigStamp, Incarnation, NodeId, ServiceId, View};
-use crate::cluster::event::Settings;
+use crate::base::{ConfigStamp, DiskSet, Incarnation, NodeId, ServiceId, View};
+use crate::cluster::event::{Settings, Withdrawals};
 use crate::cluster::lockspaces::{LockspaceStatus, WaitingFor};
 use crate::cluster::policy::{flapping, outage, plan};
-use crate::cluster::requests::{Departure, RequestRefused};
-use crate::cluster::rules::{configs, departure, incarnation, lease, proof, quorum};
+use crate::cluster::requests::{Departure, NeedsReboot, RequestRefused};
+use crate::cluster::rules::{configs, departure, disk_changes, incarnation, lease, proof, quorum};
 use crate::cluster::services::{Overview, ServiceRefused, Supervised, glue as services};
-use crate::cluster::status::{Status, snapshot};
+use crate::cluster::status::{DiskRole, Status, snapshot};
 use crate::wire::{EvictionRequest, Message};
 
 impl Node {
@@ -123,6 +123,29 @@ impl Node {
     /// The reason why not.
     pub fn may_confirm_off(&self, node: NodeId) -> Result<EvictionRequest, RequestRefused> {
         proof::may_confirm_off(&self.cx, &self.state, node)
+    }
+
+    /// Why no further incarnation may begin in this boot once this one has left; `None` if one may.
+    pub fn needs_reboot(&self) -> Option<NeedsReboot> {
+        departure::needs_reboot(&self.cx, &self.state, self.flags())
+    }
+
+    // ---- data disks -------------------------------------------------------------------------------------------------
+
+    /// The disks that may get commands: index, entry in `DiskList`, and role. One that is no longer configured stays
+    /// until this node has taken its key from it.
+    pub fn data_disks(&self) -> impl Iterator<Item = (usize, u32, DiskRole)> + Clone {
+        self.state.disks.in_any_role().iter().map(|disk| (disk.index().into(), disk.checksum(), disk.role()))
+    }
+
+    /// The disks that the agent has to withdraw from the machine.
+    pub fn withdrawals(&self) -> Withdrawals {
+        disk_changes::withdrawals(&self.cx, &self.state)
+    }
+
+    /// The disks of the last `Event::Withdrawn` that are still wanted.
+    pub fn withdrawn(&self) -> DiskSet {
+        self.state.disks.withdrawn()
     }
 
     // ---- configurations ---------------------------------------------------------------------------------------------

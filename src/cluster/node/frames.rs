@@ -153,6 +153,8 @@ impl Node {
             }
             return;
         }
+        // These may be more frames than a receiver's window has room for, so they must not overtake the heartbeat.
+        self.lockspaces.repeat(cx, state, step);
         let mut common = Heartbeat {
             lockspaces: self.lockspaces.version(),
             eviction_request: departure::request(cx, state, policy.requests.wish(cx)),
@@ -171,7 +173,6 @@ impl Node {
         }
         self.repeat_checks(step);
         self.repeat_report(step);
-        self.lockspaces.repeat(&self.cx, &self.state, step);
     }
 
     /// Sends a sign of life to the peers that may be about to lose this node.
@@ -275,6 +276,7 @@ impl Node {
         if state.configs.staged().is_some() && configs::may_activate(cx, state, plan::founders_config(cx, state)) {
             self.step_down(step);
             self.activate_staged(step);
+            self.assign_disk_roles(step);
             if !self.state.member.is_warm() {
                 // This node booted with an older configuration, so restart its wait for the other nodes.
                 self.cx.started_ms = self.cx.now_ms;

@@ -24,6 +24,7 @@ use super::event::{Actions, Boot, Event, Settings};
 use super::lockspaces::glue::Lockspaces;
 use super::policy::{Policy, heartbeats};
 use super::requests::LastingAlarms;
+use super::rules::proof::Commands;
 use super::services::{Services, glue as services};
 use super::state::State;
 use super::step::{Counters, Step};
@@ -121,6 +122,8 @@ impl Node {
             Event::Fence(node) => self.policy.requests.request_fence(&self.cx, &self.state, node, step),
             Event::Leave => self.begin_to_leave(step),
             Event::ConfirmOff(node) => self.confirm_off(node, step),
+            Event::GiveUp(disk) => self.give_up_disk(disk.into(), step),
+            Event::Withdrawn(disks) => step.heartbeat_now |= self.state.disks.report_withdrawn(disks),
             Event::Dismiss => self.alarms = LastingAlarms::default(),
             Event::Admit(node) => self.state.departures.tolerate(node),
             Event::ExpectPause(ms) => self.announce_pause(ms, step),
@@ -148,20 +151,21 @@ impl Node {
     fn poll(&mut self, step: &mut Step<'_>) {
         self.poll_peers(step);
         self.choose_incarnation(step);
-        let mut proof = None;
+        let mut proof = Commands::new();
         if !self.cx.is_starting() {
             self.flush_answers(step);
             self.policy.requests.poll(&self.cx, &self.state, step);
             self.poll_config(step);
             self.poll_membership(step);
+            self.poll_disk_changes(step);
             self.poll_proposer(step);
-            proof = self.poll_activation(step);
+            self.poll_activation(&mut proof, step);
             self.lockspaces.poll(&self.cx, &self.state, step);
             self.poll_services(step);
             self.cx.load.set(NodeFlags::RUNS_SERVICES, self.services.owns_any());
             self.cx.load.set(NodeFlags::HAS_LOCKSPACES, !self.lockspaces.is_empty());
         }
-        self.poll_data_disks(proof, step);
+        self.poll_data_disks(&proof, step);
         self.poll_qdisk(step);
     }
 
@@ -186,7 +190,13 @@ impl Node {
             state.qdisk.deadline_ms(cx),
             self.lockspaces.retry_ms(cx),
             services::deadline_ms(cx, state, &self.services),
-            state.disks.iter().filter(|_| !state.member.is_leaving()).filter_map(|disk| disk.deadline_ms(cx)).min(),
+            state
+                .disks
+                .in_any_role()
+                .iter()
+                .filter(|_| !state.member.is_leaving())
+                .filter_map(|disk| disk.deadline_ms(cx))
+                .min(),
         ];
         let deadline_ms = timers.into_iter().flatten().fold(heartbeats::deadline_ms(cx, state, &self.policy), u64::min);
         // Never now or in the past, or the caller would spin.

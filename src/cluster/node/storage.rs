@@ -1,28 +1,30 @@
 //! The commands to the data disks and to the quorum disk, and what their answers mean for the other parts.
 
 use super::Node;
-use crate::base::NodeSet;
+use crate::base::limits::DATA_DISKS_MAX;
+use crate::base::{DiskSet, NodeSet};
 use crate::cluster::event::{Action, Op, SelfFence};
 use crate::cluster::policy::election;
-use crate::cluster::rules::{commands, exclusion, flags, lease, register, returned_keys};
+use crate::cluster::rules::proof::Commands;
+use crate::cluster::rules::{commands, disk_changes, exclusion, flags, lease, quorum, register, returned_keys};
 use crate::cluster::state::disks::{Consequence, SHARED_DISK};
 use crate::cluster::state::qdisk::{Cycle, Own, Written};
 use crate::cluster::step::Step;
 use crate::cluster::trace::Trace;
 use crate::disk::{DiskError, Image, SlotRead};
-use crate::scsi::{PrCommand, PrOutcome};
+use crate::scsi::PrOutcome;
 
 impl Node {
     // ---- data disks -------------------------------------------------------------------------------------------------
 
-    /// Sends the next command to each idle data disk. `proof`: the command that the proof of a view needs, with the
-    /// index of its disk.
-    pub(super) fn poll_data_disks(&mut self, proof: Option<(usize, PrCommand)>, step: &mut Step<'_>) {
-        for index in 0..self.state.disks.len() {
+    /// Sends the next command to each idle data disk. `proof`: those that the proof of a view needs.
+    pub(super) fn poll_data_disks(&mut self, proof: &Commands, step: &mut Step<'_>) {
+        self.state.disks.forget_finished(&self.cx);
+        for index in self.state.disks.indices().iter() {
             let Node { cx, state, policy, .. } = self;
             let early =
                 index == SHARED_DISK && cx.settings.shares_lun && election::should_register_early(cx, state, policy);
-            let proof = proof.filter(|(disk, _)| *disk == index).map(|(_, command)| command);
+            let proof = proof.iter().find(|(disk, _)| *disk == index).map(|(_, command)| *command);
             // One permit at a time: an UNREGISTER sent to one disk changes what the next may be sent.
             let permit = commands::permit(cx, state, index, early, proof);
             if let Some(consequence) = state.disks.poll(cx, index, permit.as_ref(), step) {
@@ -33,10 +35,10 @@ impl Node {
 
     /// Handles the answer of a data disk.
     pub(super) fn on_disk_answer(&mut self, index: usize, op: Op, outcome: PrOutcome, step: &mut Step<'_>) {
-        if index < self.state.disks.len() {
+        if index < DATA_DISKS_MAX && self.state.disks.indices().contains(index) {
             let context = commands::disk_context(&self.cx, &self.state, index);
             let consequence = self.state.disks.answered(index, op, outcome, &context, step);
-            if self.state.disks[index].was_read_by(op) {
+            if self.state.disks[index].is_active() && self.state.disks[index].was_read_by(op) {
                 self.notice_returned_keys(index, step);
             }
             self.act_on(index, op, consequence, step);
@@ -57,6 +59,9 @@ impl Node {
     /// Applies the consequence of an answer, or of its absence.
     fn act_on(&mut self, index: usize, op: Op, consequence: Consequence, step: &mut Step<'_>) {
         let Node { cx, state, .. } = self;
+        if !state.disks[index].is_active() {
+            return state.disks.note_trial(cx, index, (op, step.counters.op), consequence);
+        }
         if state.member.gate_is_open() {
             state.disks.note_failure(index);
         }
@@ -85,6 +90,30 @@ impl Node {
                 }
             }
         }
+    }
+
+    /// Takes an operator's request to give up a disk, unless it is refused.
+    pub(super) fn give_up_disk(&mut self, index: usize, step: &mut Step<'_>) {
+        let Node { cx, state, .. } = self;
+        if index < DATA_DISKS_MAX && disk_changes::may_give_up(cx, state, index).is_ok() {
+            state.disks.set_own_give_ups(state.disks.own_give_ups().union(DiskSet::of(index)));
+            step.heartbeat_now = true;
+        }
+    }
+
+    /// Ends the requests and withdrawals that are over, and times the drain of the pending disks.
+    pub(super) fn poll_disk_changes(&mut self, step: &mut Step<'_>) {
+        let Node { cx, state, .. } = self;
+        if !state.disks.own_give_ups().union(state.disks.withdrawn()).is_empty() {
+            let wanted = disk_changes::withdrawals(cx, state);
+            state
+                .disks
+                .set_own_give_ups(state.disks.own_give_ups().intersection(disk_changes::allowed_give_ups(cx, state)));
+            step.heartbeat_now |= state.disks.set_withdrawn(state.disks.withdrawn().intersection(wanted.disks));
+        }
+        let are_guarded =
+            quorum::led_view(state).is_some_and(|view| disk_changes::pending_are_guarded(cx, state, view));
+        state.disks.time_pending(cx, are_guarded);
     }
 
     // ---- the quorum disk --------------------------------------------------------------------------------------------

@@ -178,6 +178,7 @@ impl Node {
         self.state.disks.follow(before.as_ref(), view);
         self.activate_config_of(view, step);
         self.state.member.follow(view);
+        self.assign_disk_roles(step);
         self.policy.election.followed();
         if view.qdisk_uuid != before.map_or(0, |known| known.qdisk_uuid) {
             step.trace(Trace::QdiskAdopted);
@@ -190,6 +191,14 @@ impl Node {
         }
         if self.cx.is_member_of(view) {
             self.become_member(before.as_ref(), view, step);
+        }
+    }
+
+    /// Lets the data disks follow the active configuration and the committed view.
+    pub(super) fn assign_disk_roles(&mut self, step: &mut Step<'_>) {
+        let Node { cx, state, .. } = self;
+        if let Some(reason) = state.disks.assign_roles(cx, state.member.committed(), step) {
+            self.self_fence(reason, step);
         }
     }
 
@@ -232,6 +241,7 @@ impl Node {
     pub(super) fn open_gate(&mut self, permit: GatePermit, step: &mut Step<'_>) {
         let view = permit.view();
         self.state.member.open_gate(view, self.cx.now_ms);
+        self.state.disks.gate_opened(step.counters.op);
         self.lockspaces.gate_opened();
         step.slot_changed();
         step.trace(Trace::GateOpened(view));
@@ -264,6 +274,7 @@ impl Node {
             state.lease.forget(node);
             policy.detector.forget(node);
         }
+        state.disks.forget_withdrawals(cx.settings.data_disks.kept_in(&next.data_disks));
         (cx.settings, cx.config) = (next, config);
         // Queued answers would be counted by the old votes. Proposers repeat their requests.
         state.acceptor.drop_answers();

@@ -7,7 +7,7 @@ use super::{Policy, outage, partition};
 use crate::base::{NodeId, NodeSet, View};
 use crate::cluster::cx::Cx;
 use crate::cluster::rules::flags::Stance;
-use crate::cluster::rules::{aborts, flags, paxos, quorum, register};
+use crate::cluster::rules::{aborts, disk_changes, flags, paxos, quorum, register};
 use crate::cluster::state::State;
 use crate::cluster::state::disks::DataDisk;
 use crate::cluster::state::proposer::Tally;
@@ -180,7 +180,7 @@ fn coordinator_may_regain_quorum(cx: &Cx, state: &State, policy: &Policy, evicti
 /// lost.
 fn is_worth_proposing(cx: &Cx, state: &State, policy: &Policy, since_ms: u64) -> bool {
     let is_evicted = |node| policy.requests.evictions(cx, state).contains(node);
-    state.disks.are_usable()
+    disk_changes::could_fence(cx, state, 0)
         && !waits_for_others(cx, state)
         && paxos::may_prepare(cx, state)
         && (!partition::qdisk_shows_coordinator(cx, state) || state.member.coordinator().is_some_and(is_evicted))
@@ -206,7 +206,9 @@ fn rank(cx: &Cx, state: &State, policy: &Policy) -> Option<u64> {
         }
     };
     let mine = (group(flags::of(cx, state, policy.election.stance(cx), false)), cx.me());
-    let before = state.peers.alive().iter().filter(|peer| (group(state.peers.of(*peer).flags()), *peer) < mine);
+    // A node that leaves, or is to be evicted, takes no turn.
+    let rivals = state.peers.alive().without(policy.requests.evictions(cx, state));
+    let before = rivals.iter().filter(|peer| (group(state.peers.of(*peer).flags()), *peer) < mine);
     Some(before.count() as u64)
 }
 
@@ -289,7 +291,7 @@ pub fn gives_up_fencing(cx: &Cx, state: &State, view: &View) -> bool {
     let Some(activation) = state.proposer.activation() else { return false };
     // A target gives up all frozen victims at about the same time, so their waits do not add up.
     let abort_ms = state.disks.iter().filter_map(DataDisk::slow_abort).map(|slow| u64::from(slow.within_ms)).max();
-    let since_ms = activation.since_ms().max(state.disks.drain_end_ms(cx));
+    let since_ms = activation.progress_ms().max(state.disks.drain_end_ms(cx));
     // No successor could prove a lost abort either, and it would lose the proofs that this node has.
     let late = cx.now_ms > since_ms + cx.fence_timeout_ms() + abort_ms.unwrap_or(0)
         && aborts::unprovable(state, view).is_empty();

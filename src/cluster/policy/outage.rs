@@ -20,7 +20,7 @@ use super::detector::{Detector, RETURN_MS};
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::cx::Cx;
 use crate::cluster::event::Grade;
-use crate::cluster::rules::quorum;
+use crate::cluster::rules::{flags, quorum};
 use crate::cluster::state::State;
 use crate::disk::NodeFlags;
 
@@ -49,6 +49,8 @@ pub struct Outage {
     first_return_ms: Option<u64>,
     /// When the clients' network was last known to be out of reach.
     cut_off_ms: Option<u64>,
+    /// The nodes whose slots say that they have no link to that network, and when the last one began to.
+    unlinked: (NodeSet, u64),
 }
 
 impl Outage {
@@ -59,6 +61,9 @@ impl Outage {
         if cx.grade() < Grade::Unknown {
             self.cut_off_ms = Some(cx.now_ms);
         }
+        let is_down = |node: &NodeId| state.qdisk.slots().flags_of(*node).map(flags::grade) == Some(Grade::Down);
+        let unlinked: NodeSet = cx.others().iter().filter(is_down).collect();
+        self.unlinked = (unlinked, if unlinked.is_subset(self.unlinked.0) { self.unlinked.1 } else { cx.now_ms });
         if state.qdisk.is_usable(cx) {
             self.usable_since_ms.get_or_insert(cx.now_ms);
             if self.outage_since_ms.is_some() {
@@ -140,6 +145,11 @@ impl Outage {
     /// clients' network too. 0 if it has not.
     pub(super) fn ports_return_by_ms(&self, doubted_ms: u64) -> u64 {
         self.cut_off_ms.filter(|at_ms| *at_ms >= doubted_ms).map_or(0, |at_ms| at_ms + HOLD_DOWN_MS)
+    }
+
+    /// When this node last learned that another one has lost its link to the clients; 0 if never.
+    pub(super) fn peer_unlinked_ms(&self) -> u64 {
+        self.unlinked.1
     }
 
     /// No node is evicted before this time. After an outage of the network or of the quorum disk the nodes come back

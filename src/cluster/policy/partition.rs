@@ -85,7 +85,9 @@ pub(super) fn tie_is_open(
         // The weaker side acts only if the stronger one fails to, although that may have begun its wait much later.
         let wait_ms = if theirs > own { 2 * blind_ms.max(HOLD_DOWN_MS) } else { blind_ms };
         let doubted_ms = detector.doubted_at_ms(cx, node);
-        let is_untested = !cx.needs_heuristics() && cx.uplink.tested_ms < doubted_ms;
+        // A switch that hangs, and then restarts, takes this node's link together with the rival's.
+        let news_ms = if own.grade == Some(Grade::Unknown) { outage.peer_unlinked_ms() } else { 0 };
+        let is_untested = !cx.needs_heuristics() && cx.uplink.tested_ms < doubted_ms.max(news_ms);
         is_untested || cx.now_ms < since_ms.max(outage.ports_return_by_ms(doubted_ms)) + wait_ms
     })
 }

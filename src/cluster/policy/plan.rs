@@ -1,12 +1,13 @@
 //! When the coordinator needs a new view, with whom, and which configuration a node should fetch.
 //!
 //! A view changes when members are lost or nodes join, when a data disk has a key that no view accounts for, when the
-//! quorum disk is gained or lost, when a data disk has lost its keys, and when the services have new directives.
+//! quorum disk is gained or lost, when a data disk has lost its keys, comes or is given up, and when the services have
+//! new directives.
 
 use super::{Policy, election, flapping};
 use crate::base::{ConfigStamp, NodeId, NodeSet, View};
 use crate::cluster::cx::Cx;
-use crate::cluster::rules::{configs, proof, quorum, register, reregister};
+use crate::cluster::rules::{configs, disk_changes, next_view, proof, quorum, register, reregister};
 use crate::cluster::state::State;
 use crate::cluster::state::proposer::Activation;
 use crate::cluster::step::Step;
@@ -33,6 +34,8 @@ pub fn next(cx: &Cx, state: &State, policy: &mut Policy, amended: bool, step: &m
         || has_unknown_keys(cx, state, view, members)
         || qdisk_has_changed(cx, state, view)
         || reregister_order_has_changed(cx, state, view)
+        || disk_changes::may_activate(cx, state, view, members)
+        || !disk_changes::to_drop(cx, state, members).is_empty()
         || amended;
     if !outdated {
         policy.election.end_split(step);
@@ -88,7 +91,7 @@ fn joining(cx: &Cx, state: &State, view: &View, staying: NodeSet) -> NodeSet {
 /// Does a disk hold a key whose incarnation is not a member, not evicted, and not about to join? If so, a new view
 /// must evict it.
 fn has_unknown_keys(cx: &Cx, state: &State, view: &View, next_members: NodeSet) -> bool {
-    state.disks.owners(cx).any(|(node, incarnation)| {
+    next_view::key_owners(cx, state, next_members).any(|(node, incarnation)| {
         let joins = next_members.contains(node) && state.peers.incarnation_of(cx, node) == incarnation;
         incarnation.is_plausible() && incarnation > view.incarnations.of(node) && !joins
     })
@@ -113,8 +116,8 @@ fn qdisk_has_changed(cx: &Cx, state: &State, view: &View) -> bool {
 /// Does the order to register again need to cover more members or disks, or has it been completed?
 fn reregister_order_has_changed(cx: &Cx, state: &State, view: &View) -> bool {
     let members = reregister::members_without_keys(cx, state, view);
-    let more =
-        !members.is_subset(view.reregister) || (!members.is_empty() && state.disks.lost() & !view.cleared_disks != 0);
+    let more = !members.is_subset(view.reregister)
+        || (!members.is_empty() && !state.disks.cleared().is_subset(view.cleared_disks));
     let mut ordered = view.reregister.intersection(view.members).iter();
     let is_complete =
         !view.reregister.is_empty() && ordered.all(|it| reregister::has_reregistered(cx, state, view, it));

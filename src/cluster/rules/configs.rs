@@ -1,6 +1,6 @@
 //! Under which configuration a node may vote, and when it may change to another one (see `state::configs`).
 
-use super::quorum;
+use super::{disk_changes, quorum};
 use crate::base::{ConfigStamp, NodeId, NodeSet, Phase, View};
 use crate::cluster::cx::Cx;
 use crate::cluster::event::Settings;
@@ -106,7 +106,7 @@ pub fn votes_for_change(cx: &Cx, state: &State, view: &View) -> Option<Votes> {
         && !state.member.is_leaving()
         && view.reregister.is_empty()
         && quorum::is_quorate(cx, state);
-    if !undisturbed || !all_can_follow(cx, state, view, next) {
+    if !undisturbed || !all_can_follow(cx, state, view, next) || !disk_changes::may_follow(cx, state, view, next) {
         return None;
     }
     let votes = Votes { warm: view.members, cold: NodeSet::EMPTY, qdisk: quorum::may_claim_qdisk(cx, state) };

@@ -2,7 +2,7 @@
 
 use crate::base::{NodeId, View};
 use crate::cluster::cx::Cx;
-use crate::cluster::requests::DepartureReason;
+use crate::cluster::requests::{DepartureReason, NeedsReboot};
 use crate::cluster::state::State;
 use crate::disk::NodeFlags;
 use crate::wire::EvictionRequest;
@@ -42,6 +42,17 @@ pub fn all_leave(cx: &Cx, state: &State) -> bool {
 /// Has this member left with all its writes answered? After a disk fault it cannot know that.
 pub fn has_left_cleanly(state: &State, gone: EvictionRequest) -> bool {
     has_left(state, gone) && !state.peers.of(gone.node).flags().contains(NodeFlags::DISK_FAULT)
+}
+
+/// Why no further incarnation may begin in this boot; `None` if one may, provided that the kernel has let go of the
+/// disks. A target knows the session, not the incarnation, so it would take an old command for one of the successor.
+pub fn needs_reboot(cx: &Cx, state: &State, flags: NodeFlags) -> Option<NeedsReboot> {
+    let reasons = [
+        (cx.uses_watchdog(), NeedsReboot::Watchdog),
+        (flags.contains(NodeFlags::DISK_FAULT), NeedsReboot::DiskFault),
+        (state.disks.may_get_register(|_| true), NeedsReboot::Register),
+    ];
+    reasons.into_iter().find_map(|(holds, why)| holds.then_some(why))
 }
 
 /// Why this member is not in the view `new`. `own`: the request of this node's operator.

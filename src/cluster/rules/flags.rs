@@ -1,11 +1,10 @@
 //! This node's reports about itself, in its heartbeats and in its slot on the quorum disk.
 
-use super::{incarnation, quorum, register};
+use super::{disk_changes, incarnation, quorum, register};
 use crate::base::{Incarnation, NodeId, NodeSet};
 use crate::cluster::cx::Cx;
 use crate::cluster::event::Grade;
 use crate::cluster::state::State;
-use crate::cluster::state::disks::DataDisk;
 use crate::disk::{NodeFlags, Slot};
 use crate::wire::{Heartbeat, Message};
 
@@ -33,7 +32,7 @@ pub fn of(cx: &Cx, state: &State, stance: Stance, has_taint: bool) -> NodeFlags 
     flags.set(NodeFlags::CANNOT_FENCE, stance.yields || state.disks.held_by_earlier_key(cx).is_some());
     flags.set(NodeFlags::QDISK_OK, state.qdisk.is_usable(cx));
     flags.set(NodeFlags::DATA_OK, state.disks.are_usable());
-    flags.set(NodeFlags::DISK_FAULT, state.disks.iter().any(DataDisk::has_failed) || has_taint);
+    flags.set(NodeFlags::DISK_FAULT, state.disks.have_failed() || has_taint);
     flags.set(NodeFlags::GATE_OPEN, state.member.gate_is_open());
     flags.set(NodeFlags::SCORE_OK, cx.score_ok());
     flags.set(NodeFlags::UNANSWERED, !cx.heuristics_passed());
@@ -88,6 +87,7 @@ pub fn heartbeat(cx: &Cx, state: &State, flags: NodeFlags) -> Heartbeat {
         lockspaces: 0,
         eviction_request: None,
         returned_keys: NodeSet::EMPTY,
+        disks: disk_changes::own_report(cx, state),
     }
 }
 

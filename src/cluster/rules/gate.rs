@@ -4,7 +4,7 @@
 //! coordinator then makes a leadership check and reads the keys on all disks before it answers. Its earlier knowledge
 //! may be outdated: another coordinator may have evicted the member since the activation.
 
-use super::{lease, quorum, register};
+use super::{disk_changes, lease, quorum, register};
 use crate::base::{NodeId, NodeSet, Nonce, View, ViewId};
 use crate::cluster::cx::Cx;
 use crate::cluster::state::State;
@@ -35,6 +35,7 @@ pub fn of_member(cx: &Cx, state: &State, id: ViewId, nonce: Nonce) -> Option<Gat
 /// Both permits require that the gate is closed, and this node is a registered member of an active view.
 fn permit(cx: &Cx, state: &State) -> Option<GatePermit> {
     let view = state.member.joined(cx).filter(|_| state.member.is_active() && !state.member.gate_is_open())?;
+    let view = Some(view).filter(|_| disk_changes::has_cut_off(cx, state))?;
     (register::can_write_everywhere(cx, state) && lease::holds(cx, state, cx.now_ms)).then_some(GatePermit(view.id))
 }
 
@@ -47,7 +48,8 @@ pub fn report_is_due(cx: &Cx, state: &State) -> Option<(NodeId, ViewId)> {
     let coordinator = view.coordinator().filter(|coordinator| *coordinator != cx.me())?;
     let due = !state.member.gate_is_open() || view.reregister.contains(cx.me());
     // A target may have lost the key since it was read back.
-    (due && register::can_write_everywhere(cx, state) && state.disks.lost() == 0).then_some((coordinator, view.id))
+    (due && register::can_write_everywhere(cx, state) && state.disks.cleared().is_empty())
+        .then_some((coordinator, view.id))
 }
 
 /// Does the coordinator's answer belong to this node's present view and registration? Then that view is active.

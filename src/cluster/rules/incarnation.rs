@@ -78,7 +78,10 @@ pub fn known(state: &State, node: NodeId) -> Incarnation {
 /// answer each other forever.
 pub fn greeting(cx: &Cx, state: &State, now_ms: u64, node: NodeId, asks: bool) -> Option<Message> {
     let ago_ms = |at_ms: u64| u32::try_from(now_ms.saturating_sub(at_ms)).unwrap_or(u32::MAX);
-    let seen_ms_ago = state.peers.of(node).frame_ms.map(ago_ms);
+    // An incarnation that has left is not paused, so its successor need not wait for it.
+    let has_left = state.peers.of(node).left_op.is_some()
+        && state.member.committed().is_some_and(|view| !view.members.contains(node));
+    let seen_ms_ago = if has_left { Some(u32::MAX) } else { state.peers.of(node).frame_ms.map(ago_ms) };
     (!asks || cx.has_incarnation()).then(|| Message::Greeting { known_incarnation: known(state, node), seen_ms_ago })
 }
 

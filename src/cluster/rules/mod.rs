@@ -7,6 +7,8 @@
 //! | file | decides |
 //! |---|---|
 //! | `quorum` | whether the committed view has quorum, and who may count the quorum disk |
+//! | `aborts` | when the abort of a victim's writes has ended |
+//! | `disk_changes` | when a data disk may come or go |
 //! | `configs` | under which configuration a node may vote |
 //! | `incarnation` | the number of this boot, and that no clone has it |
 //! | `register` | when a node may put its key on a disk |
@@ -15,7 +17,6 @@
 //! | `commands` | the permit for the next command to a disk |
 //! | `departure` | who may have left writes behind, and when a node has left |
 //! | `lease` | fencing by watchdog |
-//! | `aborts` | when the abort of a victim's writes has ended |
 //! | `proof` | when the victims of a view are fenced |
 //! | `gate` | when a node may use the shared storage |
 //! | `paxos` | what is promised, accepted and committed |
@@ -27,6 +28,7 @@ pub mod aborts;
 pub mod commands;
 pub mod configs;
 pub mod departure;
+pub mod disk_changes;
 pub mod exclusion;
 pub mod flags;
 pub mod gate;

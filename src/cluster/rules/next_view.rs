@@ -1,10 +1,13 @@
 //! The contents of the next view. Its members may be anybody's choice. All else follows from them, and from the base.
 
-use super::{configs, incarnation, quorum, reregister};
-use crate::base::{ConfigStamp, Directives, Incarnations, NodeId, NodeSet, View, ViewId};
+use super::{configs, disk_changes, incarnation, quorum, reregister};
+use crate::base::{
+    ConfigStamp, Directives, DiskChanges, DiskSet, Incarnation, Incarnations, NodeId, NodeSet, View, ViewId,
+};
 use crate::cluster::cx::Cx;
 use crate::cluster::state::State;
 use crate::cluster::state::proposer::Leading;
+use crate::cluster::status::DiskRole;
 use crate::cluster::votes::{Votes, needs_cold_votes_for_eviction, needs_cold_votes_for_view};
 
 /// The successor of the proposer's base, with those of `wanted` that may be members. `ballot`: the votes that it is
@@ -32,7 +35,8 @@ pub fn build(
         members,
         victims: victims(cx, state, base, members, may_miss(needs_cold_votes_for_view)),
         reregister: NodeSet::EMPTY,
-        cleared_disks: 0,
+        cleared_disks: DiskSet::EMPTY,
+        disks: DiskChanges::NONE,
         // The quorum may have missed a view that evicted some of these members (see `View::forgotten`).
         forgotten: match may_miss(needs_cold_votes_for_eviction) {
             true => members.intersection(votes.warm),
@@ -51,6 +55,7 @@ pub fn build(
         },
         directives,
     };
+    view.disks = disk_changes::of_next_view(cx, state, base, &view);
     if let Some(base) = base {
         (view.reregister, view.cleared_disks) = reregister::order(cx, state, base, &view);
         let may_admit = |node| base.may_admit(node, view.incarnations.of(node));
@@ -73,12 +78,19 @@ fn incarnations(cx: &Cx, state: &State, base: Option<&View>, members: NodeSet) -
         incarnations.raise(node, state.peers.incarnation_of(cx, node));
     }
     // An incarnation that has a key and is not admitted now is evicted.
-    for (node, incarnation) in state.disks.owners(cx) {
+    for (node, incarnation) in key_owners(cx, state, members) {
         if !members.contains(node) && incarnation.is_plausible() {
             incarnations.raise(node, incarnation);
         }
     }
     incarnations
+}
+
+/// The incarnations that a view with these members has to account for: those with a key on an active disk, and those of
+/// other nodes with one on a pending disk. A key there is no reason to evict a member.
+pub fn key_owners(cx: &Cx, state: &State, members: NodeSet) -> impl Iterator<Item = (NodeId, Incarnation)> {
+    let on_pending = state.disks.in_role(DiskRole::Pending).flat_map(|disk| disk.owners(cx.settings.cluster));
+    state.disks.owners(cx).chain(on_pending.filter(move |(node, _)| !members.contains(*node)))
 }
 
 /// The nodes that must be proven fenced before the next view is active. `may_miss_a_view`: its quorum needs cold

@@ -6,7 +6,7 @@
 //! A proposer first wins a term. The highest view in the promises may have been committed, so its own has to follow
 //! that one. A quorum of promises cannot miss a committed view, because any two quorums overlap.
 
-use super::{configs, quorum};
+use super::{configs, disk_changes, quorum};
 use crate::base::{NodeId, NodeSet, Phase, Proposal, Term, View, ViewId};
 use crate::cluster::cx::Cx;
 use crate::cluster::state::State;
@@ -93,7 +93,7 @@ pub fn promises(cx: &Cx, state: &State, preparing: &Preparing) -> Votes {
 
 /// Has a quorum promised the term, this node included, and were the keys on all data disks read since it began?
 pub fn has_won(cx: &Cx, state: &State, preparing: &Preparing, votes: Votes) -> bool {
-    let keys_read = state.disks.were_read_after(preparing.keys_after()) && state.disks.are_usable();
+    let keys_read = disk_changes::could_fence(cx, state, preparing.keys_after());
     // If the base changes to the staged configuration, a quorum of both configurations is needed.
     let base = preparing.base();
     let config = base.filter(|base| state.configs.changes_to_staged(cx, base)).map_or(cx.config, |base| base.config);

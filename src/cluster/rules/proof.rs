@@ -8,8 +8,11 @@
 //! activation, unless READ FULL STATUS shows that it was there before the failure, on an initiator port that belongs to
 //! no node, or unless all nodes are members.
 
-use super::{aborts, configs, lease, quorum, register};
-use crate::base::{Incarnation, NodeId, NodeSet, PrKey, View};
+use heapless::Vec;
+
+use super::{aborts, configs, disk_changes, lease, quorum, register};
+use crate::base::limits::DATA_DISKS_MAX;
+use crate::base::{DiskSet, Incarnation, NodeId, NodeSet, PrKey, View};
 use crate::cluster::cx::Cx;
 use crate::cluster::requests::RequestRefused;
 use crate::cluster::state::State;
@@ -23,13 +26,16 @@ use crate::wire::EvictionRequest;
 pub enum Proof {
     /// Complete.
     Done,
-    /// The next command, and the index of the data disk to which it is sent.
-    Command(usize, PrCommand),
-    /// Waits for time to pass, for another node, or for the next view.
+    /// The next command.
+    Command(PrCommand),
+    /// Waits for answers, for time to pass, for another node, or for the next view.
     Wait,
     /// This node's own key is not on this disk.
     KeyGone(u8),
 }
+
+/// The commands that the proof needs now, with the indices of their disks.
+pub type Commands = Vec<(usize, PrCommand), DATA_DISKS_MAX>;
 
 /// Why a victim may still write although its key is gone, or although there are no keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,29 +50,25 @@ pub enum Late {
     Register(NodeSet),
 }
 
-/// The state of the proof, and a bit for each disk on which it is complete.
-pub fn of_keys(cx: &Cx, state: &State, view: &View) -> (Proof, u8) {
+/// The state of the proof, the disks on which it is complete, and the commands that the others get at the same time.
+pub fn of_keys(cx: &Cx, state: &State, view: &View) -> (Proof, DiskSet, Commands) {
     assert!(register::is_registered(state), "only a registered node can fence");
-    let (mut fenced, mut refused) = (0, None);
-    // All coordinators go through the disks in the same order. So if two of them fence each other, the first disk
-    // decides.
-    for (index, disk) in state.disks.iter().enumerate() {
+    let (mut all, mut fenced, mut commands) = (Proof::Done, DiskSet::EMPTY, Commands::new());
+    let first = state.disks.iter().next().map_or(0, |disk| usize::from(disk.index()));
+    for index in state.disks.iter().map(|disk| usize::from(disk.index())) {
+        // If two coordinators fence each other, the first disk decides. A machine that has rebooted since is no rival.
+        let is_decided = index == first || fenced.contains(first);
         match of_disk(cx, state, view, index) {
-            Proof::Done => fenced |= 1 << index,
-            // LIO will refuse it. A successor is refused on the disks that its own earlier key holds, so this node does
-            // all that it can before it steps down. Otherwise they would take turns for every disk.
-            proof @ Proof::Command(_, PrCommand::Preempt { .. })
-                if disk.is_lio() && disk.earlier_key_holds(cx.identity()) =>
-            {
-                refused = refused.or(Some(proof));
-            }
-            // A rival must be fenced on the refusing disk first. A machine that has rebooted since is no rival.
-            Proof::Command(_, PrCommand::Preempt { victim, .. } | PrCommand::PreemptAbort { victim, .. })
-                if refused.is_some() && !is_superseded(cx, view, victim) => {}
-            proof => return (proof, fenced),
+            Proof::Done => fenced.set(index, true),
+            gone @ Proof::KeyGone(_) => return (gone, fenced, Commands::new()),
+            Proof::Command(PrCommand::Preempt { victim, .. } | PrCommand::PreemptAbort { victim, .. })
+                if !is_decided && !is_superseded(cx, view, victim) => {}
+            Proof::Command(command) => commands.extend([(index, command)]),
+            Proof::Wait => {}
         }
+        all = if fenced.contains(index) { all } else { Proof::Wait };
     }
-    (refused.unwrap_or(Proof::Done), fenced)
+    (all, fenced, commands)
 }
 
 /// Does the view know a later incarnation of this key's owner?
@@ -79,7 +81,7 @@ fn is_superseded(cx: &Cx, view: &View, key: PrKey) -> bool {
 fn of_disk(cx: &Cx, state: &State, view: &View, index: usize) -> Proof {
     let (disk, cluster) = (&state.disks[index], cx.settings.cluster);
     let activation = state.proposer.activation().expect("only the coordinator proves");
-    let command = |command| Proof::Command(index, command);
+    let command = Proof::Command;
     if !disk.was_read_after(activation.keys_after(index)) {
         return command(PrCommand::ReadKeys);
     }
@@ -99,7 +101,7 @@ fn of_disk(cx: &Cx, state: &State, view: &View, index: usize) -> Proof {
     let is_no_member =
         |key: &PrKey| key.owner(cluster).is_some_and(|(node, incarnation)| !view.has_member(node, incarnation));
     // On LIO this node has to register again once its own earlier key is gone, which it cannot do as the holder.
-    // Then come the keys of machines that have rebooted, which `of_keys` may remove out of the order of the disks.
+    // Then come the keys of machines that have rebooted, which `of_keys` may remove before the first disk has decided.
     let of_rebooted = disk.keys().iter().copied().filter(|key| is_superseded(cx, view, *key));
     let first = disk.earlier_keys_of(cx.identity()).chain(of_rebooted).next().filter(|_| disk.is_lio());
     if let Some(victim) = first.or(disk.keys().iter().copied().find(is_no_member)) {
@@ -188,7 +190,7 @@ pub fn late_writers(cx: &Cx, state: &State, view: &View) -> Option<Late> {
 /// not prove them fenced. A victim is fenced once its key was read on each of the affected disks and is gone again,
 /// once it has rebooted or has left, or if an operator confirms that it is off.
 fn awaited_registers(state: &State, view: &View) -> NodeSet {
-    let affected = || state.disks.iter().filter(|disk| view.cleared_disks & 1 << disk.index() != 0);
+    let affected = || state.disks.iter().filter(|disk| view.cleared_disks.contains(disk.index().into()));
     let pending = |node| affected().any(|disk| !disk.has_shown_ordered_key(node));
     // A node that leaves has no command in flight, but its key may have arrived just before.
     let has_left = |node| {
@@ -203,7 +205,7 @@ fn awaited_registers(state: &State, view: &View) -> NodeSet {
 ///
 /// Any node accepts the confirmation for the owner of a lost slot on the quorum disk. For a victim only the coordinator
 /// accepts it, and only where no disk can prove the fence: while waiting for watchdogs to fire, or while a REGISTER
-/// that a view ordered, or an abort on NVMe, may still be in flight.
+/// that a view ordered, one to a new disk, or an abort on NVMe, may still be in flight.
 pub fn may_confirm_off(cx: &Cx, state: &State, node: NodeId) -> Result<EvictionRequest, RequestRefused> {
     if !cx.settings.nodes.contains(node) {
         return Err(RequestRefused::Unknown);
@@ -220,7 +222,8 @@ pub fn may_confirm_off(cx: &Cx, state: &State, node: NodeId) -> Result<EvictionR
     let incarnation = view.incarnations.of(node);
     let unprovable = view.victims.intersection(view.reregister).union(aborts::unprovable(state, view));
     let awaited = unprovable.union(lease::victims_running(cx, state, view)).contains(node);
-    if state.member.is_active() || !awaited || incarnation == Incarnation::NONE {
+    let holds_up_disks = disk_changes::unsettled(cx, state, view).without(view.members).contains(node);
+    if !holds_up_disks && (state.member.is_active() || !awaited || incarnation == Incarnation::NONE) {
         return Err(RequestRefused::NotAwaited);
     }
     Ok(EvictionRequest { node, incarnation })

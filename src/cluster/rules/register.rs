@@ -9,6 +9,7 @@
 //! without a path to the quorum disk. If no cluster runs, nodes may need the quorum disk's votes to form one, so they
 //! may register before they are admitted.
 
+use super::disk_changes;
 use super::quorum;
 use crate::base::{NodeId, NodeSet, View};
 use crate::cluster::cx::Cx;
@@ -29,10 +30,11 @@ pub fn can_write_everywhere(cx: &Cx, state: &State) -> bool {
     is_registered(state) && !refused && state.disks.iter().all(|disk| disk.has_access(cx.identity()))
 }
 
-/// Members that have not acknowledged the view: they may still act on an older one.
+/// Members that have not acknowledged the view: they may still act on an older one, or use a disk that it drops.
 pub fn unacknowledged(cx: &Cx, state: &State, view: &View) -> NodeSet {
     let acked = |node| if node == cx.me() { state.member.acked_view() } else { state.peers.of(node).acked_view };
-    view.members.iter().filter(|node| acked(*node) < view.id).collect()
+    let silent: NodeSet = view.members.iter().filter(|node| acked(*node) < view.id).collect();
+    silent.union(disk_changes::users_of_dropped(cx, state, view))
 }
 
 /// May this node send a REGISTER to this disk now? Members of a committed view may, even before the activation, because
@@ -42,8 +44,9 @@ pub fn may_register(cx: &Cx, state: &State, index: usize, early: bool) -> bool {
         return index == SHARED_DISK && early && may_register_early(cx, state);
     };
     let (leads, disk) = (state.proposer.leading().is_some(), &state.disks[index]);
-    // An incarnation registers a second time only if a view orders it, since its key may have been preempted.
-    let allowed = !disk.was_registered() || view.reregisters(cx.me(), index);
+    // An incarnation registers a second time only if a view orders it, since its key may have been preempted. Behind an
+    // open gate that holds for the first time too: it has had its turn while the disk was pending.
+    let allowed = !(disk.was_registered() || state.member.gate_is_open()) || view.reregisters(cx.me(), index);
     // On LIO a registration loses its access when the key of an earlier incarnation is removed. The coordinator removes
     // these keys, so only the coordinator itself registers while one is present.
     let clean = leads || !disk.has_earlier_key(cx.identity());

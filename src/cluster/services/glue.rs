@@ -44,7 +44,8 @@ fn context<'a>(cx: &'a Cx, state: &'a State, services: &Services) -> Option<Cont
         let node = NodeSet::of(*node);
         quorum::votes_without(cx, state, view, node) >= cx.quorum() && !with_disks.is_subset(node)
     };
-    let read_ms = |index| state.disks.get(index).map_or(u64::MAX, |disk: &DataDisk| disk.own_key_ms().unwrap_or(0));
+    let mut disks_read_ms = [u64::MAX; _];
+    state.disks.iter().for_each(|disk| disks_read_ms[usize::from(disk.index())] = disk.own_key_ms().unwrap_or(0));
     Some(Context {
         now_ms: cx.now_ms,
         me: cx.me(),
@@ -55,7 +56,7 @@ fn context<'a>(cx: &'a Cx, state: &'a State, services: &Services) -> Option<Cont
         quorate: quorum::is_quorate(cx, state),
         gate_open: state.member.gate_is_open(),
         lost_disks: state.disks.iter().filter(|disk| !disk.is_usable()).map(|disk| disk.index().into()).collect(),
-        disks_read_ms: core::array::from_fn(read_ms),
+        disks_read_ms,
         may_amend: !with_disks.is_empty(),
         leased: cx.now_ms < lease_ms(cx, state),
         endpoints_free: cx.now_ms >= takeover_ms(cx, state),
@@ -117,8 +118,10 @@ pub fn lease_ms(cx: &Cx, state: &State) -> u64 {
     if quorum::is_quorate(cx, state) || feeds {
         return cx.now_ms + cx.suspect_ms();
     }
-    // One disk is enough: no view without this node is activated while any disk has its key.
-    let read_ms = state.disks.iter().filter_map(DataDisk::own_key_ms).max();
+    // One disk is enough: no view without this node is activated while any disk has its key. That does not hold for one
+    // that it has withdrawn, which the others may have removed since.
+    let stays = |disk: &&DataDisk| !state.disks.withdrawn().contains(disk.index().into());
+    let read_ms = state.disks.iter().filter(stays).filter_map(DataDisk::own_key_ms).max();
     read_ms.map_or(0, |read_ms| read_ms + LEASE_INTERVALS * cx.disk_interval_ms())
 }
 

@@ -5,7 +5,7 @@ use heapless::Vec;
 use crate::base::limits::RESOURCES_MAX;
 use crate::base::{DiskSet, NodeId, ResourceSet, ServiceId, ServiceSet};
 use crate::config::service::{Kind, PREFERRED_MAX, Resource, Service};
-use crate::config::{Timing, defaults};
+use crate::config::{Cluster, Timing, defaults};
 
 /// A service. Fields without a comment of their own are described at [`Service`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -54,7 +54,7 @@ pub enum Role {
 
 impl ServiceSpec {
     /// Extracts it from a checked configuration.
-    pub fn of(service: &Service) -> ServiceSpec {
+    pub fn of(service: &Service, cluster: &Cluster) -> ServiceSpec {
         let resource =
             |Resource { ref kind, start_ms, stop_ms, check_ms, check_timeout_ms, exclusive, .. }| ResourceSpec {
                 exclusive: exclusive.unwrap_or_else(|| defaults::exclusive(kind)) || matches!(kind, Kind::Lvm(_)),
@@ -77,7 +77,9 @@ impl ServiceSpec {
             failback: service.failback,
             apart_from: service.apart_from,
             prefer_apart_from: service.prefer_apart_from,
-            disks: service.disks.unwrap_or(DiskSet::ALL),
+            disks: service.disks.map_or(DiskSet::ALL, |listed| {
+                cluster.disks().enumerate().filter(|(at, _)| listed.contains(*at)).map(|(_, disk)| disk.0).collect()
+            }),
             outside: service.outside,
             restarts: service.restarts,
             restart_window_ms: service.restart_window_ms,

@@ -5,7 +5,7 @@
 //! confirm the view once more: the quorum disk by a cycle, and other nodes by a round of acceptances.
 
 use crate::base::limits::DATA_DISKS_MAX;
-use crate::base::{Incarnation, Incarnations, NodeId, NodeSet, Proposal, Term, View, ViewId};
+use crate::base::{DiskSet, Incarnation, Incarnations, NodeId, NodeSet, Proposal, Term, View, ViewId};
 use crate::cluster::event::Op;
 use crate::cluster::votes::Votes;
 
@@ -113,6 +113,8 @@ impl Leading {
 pub struct Activation {
     id: ViewId,
     since_ms: u64,
+    /// When the proof last made progress, and the disks on which it has been complete.
+    progress: (u64, DiskSet),
     /// Indexed by `CheckFor`.
     checks: [Check; 3],
     /// Per data disk: only a READ KEYS issued after this operation counts as proof. `None` until the check has passed.
@@ -128,6 +130,7 @@ impl Activation {
         Activation {
             id,
             since_ms: now_ms,
+            progress: (now_ms, DiskSet::EMPTY),
             checks: [Check::Idle; 3],
             keys_after: None,
             announcement: Announcement::Idle,
@@ -144,6 +147,11 @@ impl Activation {
     /// When the view was committed, or the checks were last discarded.
     pub fn since_ms(&self) -> u64 {
         self.since_ms
+    }
+
+    /// When the proof last made progress.
+    pub fn progress_ms(&self) -> u64 {
+        self.progress.0
     }
 
     pub fn check(&self, which: CheckFor) -> Check {
@@ -401,6 +409,19 @@ impl Proposer {
             keys_after[index] = keys_after[index].max(op);
         }
         activation.checks[CheckFor::Activation as usize] = Check::Idle;
+    }
+
+    /// The proof waits for something that no other coordinator would get sooner.
+    pub fn excuse_delay(&mut self, now_ms: u64) {
+        self.leading_mut().activation.progress.0 = now_ms;
+    }
+
+    /// The proof is complete on these disks. Each counts as progress once.
+    pub fn record_fenced(&mut self, fenced: DiskSet, now_ms: u64) {
+        let (at_ms, before) = &mut self.leading_mut().activation.progress;
+        if !fenced.is_subset(*before) {
+            (*at_ms, *before) = (now_ms, before.union(fenced));
+        }
     }
 
     pub fn announce(&mut self, announcement: Announcement) {

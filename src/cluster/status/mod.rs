@@ -6,13 +6,17 @@ mod waiting;
 use heapless::Vec;
 
 use super::event::SelfFence;
-pub use super::event::TargetRefusal;
-use super::requests::{LastingAlarms, RequestRefused};
+pub use super::event::{DiskRole, TargetRefusal};
+use super::requests::{GiveUpRefused, LastingAlarms, NeedsReboot, RequestRefused};
 use super::trace::DrainWait;
 use crate::base::limits::{DATA_DISKS_MAX, KEYS_MAX, NODES_MAX};
-use crate::base::{ConfigStamp, Incarnation, NodeId, NodeSet, Phase, PrKey, Term, View, ViewId};
+use crate::base::{ConfigStamp, DiskSet, Incarnation, NodeId, NodeSet, Phase, PrKey, Term, View, ViewId};
 use crate::disk::{DiskError, HeaderFault, NodeFlags};
 use crate::scsi::{Held, PrError};
+use crate::wire::DiskReport;
+
+/// The keys of all disks that a status has room for. An answer has no room for more.
+pub const KEYS_LISTED_MAX: usize = 4 * KEYS_MAX;
 
 /// Everything the status commands print.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -55,8 +59,14 @@ pub struct Status {
     pub nodes: Vec<NodeStatus, NODES_MAX>,
     /// The quorum disk, if one is configured.
     pub qdisk: Option<QdiskStatus>,
-    /// The data disks.
+    /// The data disks, in any role.
     pub disks: Vec<DataStatus, DATA_DISKS_MAX>,
+    /// The keys as last read, with the indices of their disks. Each disk has an equal share of the room.
+    pub keys: Vec<(u8, PrKey), KEYS_LISTED_MAX>,
+    /// The data disks that this node has to withdraw from its machine.
+    pub withdrawing: DiskSet,
+    /// Why this node could not join again without a reboot, if it left now.
+    pub needs_reboot: Option<NeedsReboot>,
     /// The view under which the gate was opened; `None` if it is closed.
     pub gate_open: Option<ViewId>,
     /// Why the node resets its machine, if it does.
@@ -223,6 +233,10 @@ pub struct NodeStatus {
     pub slot_ms_ago: Option<u64>,
     /// The fenced nodes whose keys it has seen come back, until its operator dismisses that.
     pub returned_keys: NodeSet,
+    /// Its report on the data disks.
+    pub disks: DiskReport,
+    /// A REGISTER of it may still reach a disk that is not active.
+    pub unsettled: bool,
     /// Evicted, and not yet proven fenced.
     pub victim: bool,
     /// Why an operator may not evict it now. For this node: why it may not leave.
@@ -262,17 +276,40 @@ pub struct QdiskStatus {
     pub lost: NodeSet,
 }
 
+/// Why this node does not become ready on a pending disk that answers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Hindrance {
+    /// It has a key of another cluster.
+    ForeignKey(PrKey),
+    /// It has this node's key, which the node has not put there now, or that of a later incarnation.
+    OwnKey,
+    /// It has lost this node's registration.
+    KeyLost,
+    /// The result of this node's REGISTER is unknown.
+    RegisterUnknown,
+}
+
 /// A data disk as this node sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct DataStatus {
+    /// Its `id` in the configuration less one.
+    pub index: u8,
+    /// Its role.
+    pub role: DiskRole,
+    /// Why it stays pending.
+    pub hindrance: Option<Hindrance>,
     /// It answers in time, and its target was not refused.
     pub usable: bool,
     /// A command is overdue and has not returned.
     pub hung: bool,
     /// This node's key is on it.
     pub registered: bool,
-    /// The registered keys as last read.
-    pub keys: Vec<PrKey, KEYS_MAX>,
+    /// The number of registered keys as last read.
+    pub key_count: usize,
+    /// One of them that belongs to another cluster.
+    pub foreign_key: Option<PrKey>,
+    /// Why an operator may not give it up now.
+    pub give_up_refused: Option<GiveUpRefused>,
     /// PRGENERATION as last read.
     pub generation: u32,
     /// The reservation as last read.

@@ -1,12 +1,13 @@
 //! Collects a `Status`.
 
-use super::{NodeStatus, Stage, Status, Tolerance, waiting};
+use super::{DataStatus, KEYS_LISTED_MAX, NodeStatus, Stage, Status, Tolerance, waiting};
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::cx::{Cx, End};
 use crate::cluster::policy::{Policy, flapping};
 use crate::cluster::requests::LastingAlarms;
-use crate::cluster::rules::{configs, lease, proof, quorum};
+use crate::cluster::rules::{configs, departure, disk_changes, lease, proof, quorum};
 use crate::cluster::state::State;
+use crate::cluster::state::disks::DataDisk;
 use crate::cluster::votes;
 use crate::disk::NodeFlags;
 
@@ -30,6 +31,15 @@ pub fn of(cx: &Cx, state: &State, policy: &Policy, flags: NodeFlags, alarms: Las
             ..own
         },
     };
+    let disks = state.disks.in_any_role();
+    let of_disk = |disk: &DataDisk| DataStatus {
+        give_up_refused: disk_changes::may_give_up(cx, state, disk.index().into()).err(),
+        hindrance: disk.hindrance(cx, state.disks.has_unanswered_register()),
+        ..disk.status(cx, now_ms)
+    };
+    let keys = disks
+        .iter()
+        .flat_map(|disk| disk.keys().iter().take(KEYS_LISTED_MAX / disks.len()).map(|key| (disk.index(), *key)));
     Status {
         node: cx.me(),
         incarnation: cx.incarnation,
@@ -50,7 +60,10 @@ pub fn of(cx: &Cx, state: &State, policy: &Policy, flags: NodeFlags, alarms: Las
         alarms,
         nodes: cx.settings.nodes.iter().map(of_node).collect(),
         qdisk: state.qdisk.status(cx, quorum::qdisk_is_adopted(cx, state), now_ms),
-        disks: state.disks.iter().map(|disk| disk.status(cx, now_ms)).collect(),
+        disks: disks.iter().map(of_disk).collect(),
+        keys: keys.collect(),
+        withdrawing: disk_changes::withdrawals(cx, state).disks,
+        needs_reboot: departure::needs_reboot(cx, state, flags),
         gate_open: state.member.gate().map(|(view, _)| view),
         self_fence: if let Some(End::SelfFence(reason)) = cx.ended { Some(reason) } else { None },
     }
@@ -95,6 +108,8 @@ fn node_status(cx: &Cx, state: &State, policy: &Policy, node: NodeId, now_ms: u6
         ack_refused: proof::may_confirm_off(cx, state, node).err(),
         kept_out_ms: if alive && !member { flapping::kept_out_ms(cx, state, node) } else { 0 },
         fence_refused: policy.requests.may_fence(cx, state, node).err(),
+        disks: disk_changes::report(cx, state, node),
+        unsettled: view.is_some_and(|view| disk_changes::unsettled(cx, state, view).contains(node)),
         victim: !state.member.is_active() && view.is_some_and(|view| view.victims.contains(node)),
     }
 }

@@ -106,7 +106,7 @@ impl Read for ServiceSet {
 impl Read for DiskSet {
     fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
         // More disks than a set can hold are refused with [[data]].
-        let index = |device| index_of(&device, "data", "device").map(|index| index.min(DATA_DISKS_MAX));
+        let index = |device| index_of(&device, "data", "device").map(|index| index.min(DATA_DISKS_MAX - 1));
         at.is_written().then(|| at.elements().map(index).collect()).transpose()
     }
 }

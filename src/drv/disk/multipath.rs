@@ -90,7 +90,7 @@ pub fn permit_only(device: &Path) -> io::Result<()> {
 }
 
 /// Different disks may share an identifier of any other kind. The target chooses the text, and it names a file here.
-fn is_unique(wwid: &str) -> bool {
+pub(super) fn is_unique(wwid: &str) -> bool {
     (wwid.starts_with("naa.") || wwid.starts_with("eui.")) && !wwid.contains('/')
 }
 
@@ -109,6 +109,11 @@ impl PathName {
 
     fn permit(&self, permits: &Path) -> PathBuf {
         permits.join(self.sequence.to_string())
+    }
+
+    /// Its directory in sysfs.
+    pub fn dir(&self) -> &Path {
+        &self.dir
     }
 
     /// The device node.
@@ -389,17 +394,8 @@ mod tests {
     #[test]
     fn a_held_path_and_a_map_exclude_each_other() {
         let mut path = FakePath::new("exclusive");
-        let losetup = |words: &[&str]| {
-            let output = std::process::Command::new("losetup").args(words).output().unwrap();
-            assert!(output.status.success(), "{output:?}");
-            String::from_utf8(output.stdout).unwrap()
-        };
-        fs::write(path.file("node"), [0; 4096]).unwrap();
-        let device = losetup(&["--find", "--show", path.file("node").to_str().unwrap()]).trim().to_owned();
-        // The kernel detaches it when the last descriptor is closed.
-        let _open = File::open(&device).unwrap();
-        losetup(&["--detach", &device]);
-        path.0.node = device.clone().into();
+        let (device, _open) = crate::drv::disk::claim::tests::loop_device("path");
+        path.0.node.clone_from(&device);
         // The device mapper claims its devices in the same way.
         let claim = || OpenOptions::new().read(true).custom_flags(libc::O_EXCL).open(&device);
         let map = claim().unwrap();

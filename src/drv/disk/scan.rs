@@ -6,9 +6,10 @@ use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use super::block::{Access, AlignedBuf, BlockFile};
+use super::block::{Access, AlignedBuf, BlockError, BlockFile};
 use crate::disk::record::first_record;
-use crate::disk::{Expect, Header, header};
+use crate::disk::signature::{PROBE_BYTES, at_end, at_start};
+use crate::disk::{Expect, Header, Signature, header};
 
 /// Contains a directory for every disk and partition.
 const BLOCK: &str = "/sys/class/block";
@@ -113,6 +114,19 @@ fn read_header(path: &Path) -> Option<Header> {
     let mut record = AlignedBuf::zeroed(unit.bytes());
     file.read_at(&mut record, 0).ok()?;
     header::decode(first_record(&record), unit).ok()
+}
+
+/// The signatures found on the disk, and whether any is at its end.
+pub fn signatures(file: &BlockFile) -> Result<(Vec<Signature>, bool), BlockError> {
+    let mut probe = AlignedBuf::zeroed(PROBE_BYTES);
+    file.read_at(&mut probe, 0)?;
+    let mut found = at_start(&probe).to_vec();
+    let sector = u64::from(file.sector_bytes());
+    let end = file.disk_bytes() / sector * sector;
+    file.read_at(&mut probe, end.saturating_sub(PROBE_BYTES as u64))?;
+    let in_tail = at_end(&probe, end);
+    found.extend(in_tail.filter(|signature| !found.contains(signature)));
+    Ok((found, in_tail.is_some()))
 }
 
 /// True if both paths lead to the same disk. Only the kernel's or the target's identification counts, because a copy

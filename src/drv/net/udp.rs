@@ -13,6 +13,9 @@ pub fn is_local(ip: IpAddr) -> bool {
     UdpSocket::bind((ip, 0)).is_ok()
 }
 
+/// Room for the lockspace reports of 16 nodes with the most lockspaces, which arrive together with their heartbeats.
+const RECEIVE_BYTES: usize = 512 * 1024;
+
 /// A socket bound to one of this node's addresses.
 pub struct Socket {
     inner: UdpSocket,
@@ -34,6 +37,8 @@ impl Socket {
         sockopt::set_ip_freebind(&socket, may_come_later)?;
         rustix::net::bind(&socket, &SocketAddr::new(ip, port))?;
         sockopt::set_ip_freebind(&socket, false)?;
+        // Without the right to exceed the system's limit, the default serves all but the largest clusters.
+        let _ = sockopt::set_socket_recv_buffer_size_force(&socket, RECEIVE_BYTES);
         Ok(Socket { inner: socket.into(), family_v4: ip.is_ipv4(), from: None, send_errors: 0 })
     }
 

@@ -73,6 +73,15 @@ pub fn touch_stack<const BYTES: usize>() {
     }
 }
 
+/// Allows enough open files for the most disks with the most paths, if the hard limit does.
+pub fn raise_file_limit() {
+    const FILES: u64 = 4096;
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.current.map(|files| files.max(FILES.min(limit.maximum.unwrap_or(FILES))));
+    // The usual limit serves all but the largest clusters.
+    let _ = rustix::process::setrlimit(Resource::Nofile, limit);
+}
+
 /// Switches the calling thread to SCHED_RR; its children do not inherit that.
 pub fn raise_priority() -> Result<(), Refused> {
     sys::sched_round_robin(ROUND_ROBIN_PRIORITY, false).map_err(|why| Refused {

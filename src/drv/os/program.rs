@@ -24,8 +24,8 @@ const OUTPUT_BYTES_MAX: usize = 1024;
 /// Maximum reads after the program has exited. A leftover child could write forever.
 const READS_AFTER_END_MAX: usize = 64;
 
-/// Programs that may run at the same time: one per heuristic, followed by one per hook.
-const PLACES: usize = HEURISTICS_MAX + HOOKS_MAX;
+/// Programs that may run at the same time: one per heuristic, followed by one per hook, and a tool.
+const PLACES: usize = HEURISTICS_MAX + HOOKS_MAX + 1;
 /// PATH of programs with a minimal environment.
 pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
@@ -68,6 +68,13 @@ pub fn run_hook(hook: usize, argv: &str, environment: &[(&str, &str)], timeout: 
     let mut command = command(argv.split('\0'));
     command.env_clear().env("PATH", PATH).envs(environment.iter().copied());
     run_command(HEURISTICS_MAX + hook, command, timeout)
+}
+
+/// Runs a tool of the system, with only PATH in its environment. True if it succeeds. Only one thread may call this.
+pub fn run_tool(argv: &[&str], timeout: Duration) -> bool {
+    let mut command = command(argv.iter().copied());
+    command.env_clear().env("PATH", PATH);
+    run_command(PLACES - 1, command, timeout).0 == Outcome::Good
 }
 
 fn command<'a>(mut argv: impl Iterator<Item = &'a str>) -> Command {

@@ -207,6 +207,10 @@ fn helper() {
     }
     drop(rung);
     std::thread::sleep(HELPER_TIMEOUT);
+    force(handles, || _ = reboot(RebootCommand::Restart));
+}
+
+fn force(handles: &ResetHandles, reboot: impl FnOnce()) {
     // The dump may be what hangs.
     handles.set_always_dump(b"N");
     // reboot(2) comes last, since it stops the watchdog and then waits for the disks. A write without an offset would
@@ -214,5 +218,28 @@ fn helper() {
     if let Some(sysrq) = &handles.sysrq {
         let _ = sysrq.write_at(b"b", 0);
     }
-    let _ = reboot(RebootCommand::Restart);
+    reboot();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_helper_ends_the_dump_and_uses_sysrq_before_the_call_that_may_hang() {
+        let path = |name: &str| std::env::temp_dir().join(format!("quorate-reset-{name}-{}", std::process::id()));
+        let handles = ResetHandles {
+            way: Way::Reset,
+            sysrq: File::create(path("sysrq")).ok(),
+            kernel_log: None,
+            always_dump: File::create(path("dump")).ok(),
+            watchdog: Mutex::new(None),
+            called: AtomicBool::new(true),
+            bell: Default::default(),
+        };
+        let (names, mut written) = (["dump", "sysrq"], None);
+        force(&handles, || written = Some(names.map(|name| std::fs::read_to_string(path(name)).unwrap())));
+        assert_eq!(written.unwrap(), ["N", "b"]);
+        names.into_iter().for_each(|name| std::fs::remove_file(path(name)).unwrap());
+    }
 }

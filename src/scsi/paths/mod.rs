@@ -55,6 +55,8 @@ struct Request {
     error: PrError,
     /// An answer to READ KEYS that waits for a witness. `command` is that Confirm.
     unwitnessed: Option<PrReply>,
+    /// An UNREGISTER has succeeded on one path, and goes on to the others that work.
+    has_unregistered: bool,
     answer: Option<PrOutcome>,
 }
 
@@ -112,9 +114,17 @@ impl Paths {
             }
             _ => None,
         };
-        let (tried, error) = ([false; PATHS_MAX], NO_PATH);
-        self.request =
-            Some(Request { command, since_ms: now_ms, not_after_ms, tried, error, unwitnessed: None, answer });
+        let (tried, error, unwitnessed, has_unregistered) = ([false; PATHS_MAX], NO_PATH, None, false);
+        self.request = Some(Request {
+            command,
+            since_ms: now_ms,
+            not_after_ms,
+            tried,
+            error,
+            unwitnessed,
+            has_unregistered,
+            answer,
+        });
     }
 
     /// The next step. After `None`, poll again when a job has ended or after `POLL_MS`.
@@ -127,8 +137,8 @@ impl Paths {
             None => self.route(&mut request, now_ms),
         };
         let start = awaited.or_else(|| {
-            let may_register = !registers && !self.has_earlier_key();
-            let job = |path| self.admission.next_job(path, !registers, may_register, now_ms);
+            let is_stable = !registers && !matches!(request.command, PrCommand::Unregister { .. });
+            let job = |path| self.admission.next_job(path, is_stable, is_stable && !self.has_earlier_key(), now_ms);
             self.admission.iter().find_map(|(index, path)| Some((index, job(path)?)))
         });
         if let Some((index, job)) = start {
@@ -152,6 +162,11 @@ impl Paths {
                 (request.tried[index], request.error) = (false, error);
             }
             (PrCommand::Register { .. }, _) => {}
+            (PrCommand::Unregister { .. }, Ok(_)) => request.has_unregistered = true,
+            // The end of the reservation raises a unit attention on the other paths.
+            (_, Err(error)) if request.has_unregistered && !error.outcome_unknown() => {
+                request.tried[index] = !matches!(error, PrError::UnitAttention { .. });
+            }
             (PrCommand::Confirm { .. }, Ok(_) | Err(PrError::ReservationConflict)) if !admitted => {}
             (command, Err(error)) if is_repeatable(command) && is_path_error(error) => request.error = error,
             (_, outcome) => {
@@ -212,13 +227,20 @@ impl Paths {
         let best = paths
             .iter()
             .filter(|(index, path)| !request.tried[*index] && (any_will_do || path.is_admitted()))
+            .filter(|(_, path)| !request.has_unregistered || (path.is_admitted() && !path.failed))
             .min_by_key(|(index, path)| (hangs(path), path.failed, !path.is_admitted(), *index != self.current));
         let in_flight = paths.any(Path::is_awaited);
         if now_ms >= request.since_ms + self.timeout_ms || (best.is_none() && !in_flight) {
             let harmless = is_repeatable(command) || !in_flight;
             let refused = harmless && !is_read(command) && paths.seems_unregistered();
             let error = if in_flight { PrError::Transport } else { request.error };
-            self.conclude(request, Err(if refused { PrError::ReservationConflict } else { error }));
+            let outcome = match request.has_unregistered {
+                // A REGISTER that is still on its way could bring the key back.
+                true if in_flight || paths.any(|path| path.key == KeyState::Sent) => Err(PrError::Transport),
+                true => Ok(PrReply::Good),
+                false => Err(if refused { PrError::ReservationConflict } else { error }),
+            };
+            self.conclude(request, outcome);
             return None;
         }
         // A slow preempt may still be aborting commands, so it gets the full timeout, as on a single path.

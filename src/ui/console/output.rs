@@ -5,8 +5,8 @@ use core::fmt::{self, Write};
 
 use heapless::String;
 
-/// Size of the ring in bytes. A listing of 64 nodes fits.
-pub const OUTPUT_BYTES: usize = 16 * 1024;
+/// Size of the ring in bytes. A listing of 64 nodes or disks fits.
+pub const OUTPUT_BYTES: usize = 32 * 1024;
 
 /// After a drop nothing is accepted until this many bytes are free, so that whole lines appear and not fragments.
 const ROOM_AFTER_DROP: usize = OUTPUT_BYTES / 2;

@@ -30,7 +30,7 @@ impl Display for WithNames<'_, RemoveKey> {
             "First find out whose it is, since another cluster may be using this disk: `quorate pr initiators \
              {device}` names the machine. If it is not needed, "
         )?;
-        if status.disks.get(usize::from(disk)).is_some_and(|disk| disk.registered) {
+        if status.disks.iter().any(|own| own.index == disk && own.registered) {
             let own = PrKey::new(snapshot.agent.cluster.id, status.node, status.incarnation);
             write!(f, "remove it: `quorate pr preempt {device} --key {own} --victim {key} --force`")
         } else {

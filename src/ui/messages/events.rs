@@ -5,6 +5,7 @@ use core::fmt::{self, Display, Formatter};
 use super::{Age, Count, Disk, Plain, SlotRefused, WithNames};
 use crate::base::limits::LOCKSPACES_MAX;
 use crate::base::{NodeId, NodeSet};
+use crate::cluster::event::DiskRole;
 use crate::cluster::trace::Trace;
 use crate::disk::DiskError;
 
@@ -47,6 +48,12 @@ impl Display for WithNames<'_, Trace> {
             }
             Trace::Registered => f.write_str("Registered this node's key on every data disk."),
             Trace::Reserved { disk: index } => write!(f, "Created the reservation on {}.", disk(index)),
+            Trace::DiskRole { disk: index, role } => match role {
+                DiskRole::Pending => write!(f, "Adding {}; it may not be used yet.", disk(index)),
+                DiskRole::Active => write!(f, "Every fence now covers {}, so it may be used.", disk(index)),
+                DiskRole::Dropped => write!(f, "Gave up {}; no fence waits for it any more.", disk(index)),
+                DiskRole::Removed => write!(f, "Removed {}; no fence covers it any more.", disk(index)),
+            },
             Trace::OrderedToRegister { disk: index } => {
                 write!(f, "Registering again on {}, which lost every key.", disk(index))
             }

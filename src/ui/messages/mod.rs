@@ -254,7 +254,7 @@ pub struct ResetReason<'a>(pub SelfFence, pub &'a Cluster);
 
 impl Display for ResetReason<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let device = |disk: u8| self.1.data.get(usize::from(disk)).map_or("?", |disk| disk.device.as_str());
+        let device = |disk: u8| self.1.device(disk.into()).unwrap_or("?");
         match self.0 {
             SelfFence::Evicted(view) | SelfFence::Excluded(view) => {
                 let by =

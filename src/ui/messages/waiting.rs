@@ -134,7 +134,7 @@ impl Display for WithNames<'_, Waiting> {
                 write!(f, "{}, which does not answer. Check that it is still attached", disk(index))?;
                 match snapshot.agent.cluster.data.len() {
                     1 => Ok(()),
-                    _ => f.write_str(". If it is lost for good, remove it from [[data]] and run `quorate setup`"),
+                    _ => write!(f, ". If it is lost for good, see `quorate give-up {}`", index + 1),
                 }
             }
             Waiting::TargetRefused { disk: index, why } => write!(f, "{}, {}", disk(index), Plain(why)),

@@ -52,6 +52,7 @@ pub fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     if let Some((config, why)) = snapshot.agent.refused_config {
         writeln!(out, "This node refused configuration {config}: {why}.")?;
     }
+    super::disks::changes_text(snapshot, out)?;
     let Some(staged) = staged(snapshot) else { return Ok(()) };
     let (ready, missing) = ready_and_missing(snapshot, staged);
     writeln!(out, "Configuration {staged} is ready on {}.", WithNames(snapshot, ready))?;

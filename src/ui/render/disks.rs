@@ -2,24 +2,52 @@
 
 use core::fmt::{self, Write};
 
+use super::super::disk_changes::{notes, role_name};
 use super::super::json::Json;
 use super::super::messages::{Age, Plain, WithNames, qdisk_trouble};
 use super::super::snapshot::Snapshot;
 use super::super::wrap::Wrap;
 use super::view::Uuid;
-use crate::base::limits::KEYS_MAX;
+use crate::base::PrKey;
 use crate::cluster::Settings;
-use crate::cluster::status::DataStatus;
+use crate::cluster::status::{DataStatus, DiskRole};
 
-/// The keys that are listed for each disk. All keys of eight full disks would not fit into an answer.
-fn keys_listed(snapshot: &Snapshot<'_>) -> usize {
-    4 * KEYS_MAX / snapshot.status.disks.len().max(1)
+/// `status` names at most this many disks that come or go.
+const CHANGES_MAX: usize = 4;
+
+/// The keys of a disk that are listed. All keys of many full disks would not fit into an answer.
+fn listed<'a>(snapshot: &Snapshot<'a>, disk: &DataStatus) -> impl Iterator<Item = &'a PrKey> + use<'a> {
+    let index = disk.index;
+    snapshot.status.keys.iter().filter(move |(of, _)| *of == index).map(|(_, key)| key)
+}
+
+/// A line for each of the first few disks that come or go.
+pub(super) fn changes_text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
+    let mut count = 0;
+    notes(snapshot, &mut |disk, note| {
+        count += 1;
+        if count > CHANGES_MAX {
+            Ok(())
+        } else {
+            writeln!(out, "Data disk {} {note}.", snapshot.data_device(disk.index.into()))
+        }
+    })?;
+    if count > CHANGES_MAX {
+        writeln!(out, "{} more disks come or go; see `keys`.", count - CHANGES_MAX)
+    } else {
+        Ok(())
+    }
 }
 
 /// The device and its faults.
-fn head(snapshot: &Snapshot<'_>, index: usize, disk: &DataStatus, out: &mut Wrap<'_>) -> fmt::Result {
+fn head(snapshot: &Snapshot<'_>, disk: &DataStatus, out: &mut Wrap<'_>) -> fmt::Result {
     out.indent(4);
-    writeln!(out, "{}: {}", snapshot.data_device(index), if disk.usable { "in use" } else { "NOT in use" })?;
+    let state = match disk.role {
+        DiskRole::Active if disk.usable => "in use",
+        DiskRole::Active => "NOT in use",
+        role => role_name(role),
+    };
+    writeln!(out, "{}: {state}", snapshot.data_device(disk.index.into()))?;
     if let Some(why) = &disk.refused {
         writeln!(out, "    {}.", Plain(*why))?;
     }
@@ -36,19 +64,19 @@ fn head(snapshot: &Snapshot<'_>, index: usize, disk: &DataStatus, out: &mut Wrap
 }
 
 pub(super) fn keys_text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    for (index, disk) in snapshot.status.disks.iter().enumerate() {
-        head(snapshot, index, disk, out)?;
+    for disk in &snapshot.status.disks {
+        head(snapshot, disk, out)?;
         let Some(age) = disk.read_ms_ago else { continue };
         write!(out, "  PR generation={:#x}, ", disk.generation)?;
-        match disk.keys.len() {
+        match disk.key_count {
             0 => writeln!(out, "there are NO registered reservation keys")?,
             1 => writeln!(out, "1 registered reservation key follows:")?,
             count => writeln!(out, "{count} registered reservation keys follow:")?,
         }
-        for key in disk.keys.iter().take(keys_listed(snapshot)) {
+        for key in listed(snapshot, disk) {
             writeln!(out, "    {key}   {}", WithNames(snapshot, *key))?;
         }
-        if let more @ 1.. = disk.keys.len().saturating_sub(keys_listed(snapshot)) {
+        if let more @ 1.. = disk.key_count.saturating_sub(listed(snapshot, disk).count()) {
             writeln!(out, "    and {more} more")?;
         }
         let own = if disk.registered { "registered" } else { "NOT registered" };
@@ -59,11 +87,11 @@ pub(super) fn keys_text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Res
 
 pub(super) fn keys_json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
     json.list("disks", |list| {
-        for (index, disk) in snapshot.status.disks.iter().enumerate() {
+        for disk in &snapshot.status.disks {
             list.object("", |row| {
-                disk_json(snapshot, index, disk, row)?;
+                disk_json(snapshot, disk, row)?;
                 row.list("keys", |list| {
-                    disk.keys.iter().take(keys_listed(snapshot)).try_for_each(|key| {
+                    listed(snapshot, disk).try_for_each(|key| {
                         list.object("", |row| {
                             let owner = key.owner(snapshot.agent.cluster.id);
                             row.text("key", key)?;
@@ -78,8 +106,10 @@ pub(super) fn keys_json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Re
     })
 }
 
-fn disk_json(snapshot: &Snapshot<'_>, index: usize, disk: &DataStatus, row: &mut Json<'_>) -> fmt::Result {
-    row.text("device", snapshot.data_device(index))?;
+fn disk_json(snapshot: &Snapshot<'_>, disk: &DataStatus, row: &mut Json<'_>) -> fmt::Result {
+    row.text("device", snapshot.data_device(disk.index.into()))?;
+    row.number("id", disk.index + 1)?;
+    row.text("role", role_name(disk.role))?;
     row.flag("usable", disk.usable)?;
     row.flag("hung", disk.hung)?;
     row.flag("registered", disk.registered)?;
@@ -94,8 +124,8 @@ fn disk_json(snapshot: &Snapshot<'_>, index: usize, disk: &DataStatus, row: &mut
 }
 
 pub(super) fn reservation_text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    for (index, disk) in snapshot.status.disks.iter().enumerate() {
-        head(snapshot, index, disk, out)?;
+    for disk in &snapshot.status.disks {
+        head(snapshot, disk, out)?;
         if disk.read_ms_ago.is_none() {
             continue;
         }
@@ -118,9 +148,9 @@ pub(super) fn reservation_text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> f
 
 pub(super) fn reservation_json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
     json.list("disks", |list| {
-        for (index, disk) in snapshot.status.disks.iter().enumerate() {
+        for disk in &snapshot.status.disks {
             list.object("", |row| {
-                disk_json(snapshot, index, disk, row)?;
+                disk_json(snapshot, disk, row)?;
                 let Some(held) = &disk.reservation else { return row.null("reservation") };
                 row.object("reservation", |json| {
                     json.text("key", held.key)?;

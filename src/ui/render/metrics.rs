@@ -117,7 +117,7 @@ const DISKS: [Family<DataStatus>; 6] = [
     ("data_disk_hung", "1 while a command to the data disk is overdue.", |disk| flag(disk.hung)),
     ("data_disk_registered", "1 if this node's key is on the data disk.", |disk| flag(disk.registered)),
     ("data_disk_reserved", "1 if the data disk is reserved.", |disk| flag(disk.reservation.is_some())),
-    ("data_disk_keys", "Registered keys as last read.", |disk| number(disk.keys.len() as u64)),
+    ("data_disk_keys", "Registered keys as last read.", |disk| number(disk.key_count as u64)),
     ("data_disk_read_age_seconds", "Time since the keys were last read.", |disk| disk.read_ms_ago.map(Value::Ms)),
 ];
 
@@ -170,9 +170,9 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
     }
     for (name, help, value) in DISKS {
         head(out, name, help)?;
-        for (index, disk) in status.disks.iter().enumerate() {
+        for disk in snapshot.active_disks() {
             let Some(value) = value(disk) else { continue };
-            writeln!(out, "quorate_{name}{{device=\"{}\"}} {value}", Label(snapshot.data_device(index)))?;
+            writeln!(out, "quorate_{name}{{device=\"{}\"}} {value}", Label(snapshot.data_device(disk.index.into())))?;
         }
     }
     let help = "Keys that this node preempted on data disks since the agent started.";

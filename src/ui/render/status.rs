@@ -4,6 +4,7 @@
 use core::fmt::{self, Write};
 
 use super::super::alarms::alarms;
+use super::super::disk_changes::reboot_reason;
 use super::super::health;
 use super::super::json::Json;
 use super::super::messages::{Age, Now, WithNames, phase, qdisk_trouble, stage, waiting_kind};
@@ -11,7 +12,7 @@ use super::super::snapshot::{Leaving, Snapshot};
 use super::super::wrap::Wrap;
 use super::{stats, summary};
 use crate::base::NodeSet;
-use crate::cluster::status::Waiting;
+use crate::cluster::status::{DataStatus, Waiting};
 use crate::config::Demand;
 use crate::config::check::EXAMPLE_KEY;
 use crate::disk::NodeFlags;
@@ -34,6 +35,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     if let Some(trouble) = qdisk_trouble(snapshot) {
         writeln!(out, "Quorum disk: {trouble}; see `qdisk`")?;
     }
+    super::disks::changes_text(snapshot, out)?;
     if let Some(leaving) = agent.leaving {
         writeln!(out, "Leaving: {leaving}")?;
     }
@@ -131,6 +133,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
     json.list("alarms", |list| alarms(snapshot, &mut |_, alarm| list.text("", alarm)))?;
     json.maybe_text("qdisk_trouble", qdisk_trouble(snapshot))?;
     json.maybe_text("leaving", agent.leaving)?;
+    json.maybe_text("needs_reboot", reboot_reason(status.needs_reboot, agent.disks))?;
     json.maybe_text("self_fence", status.self_fence.map(|why| WithNames(snapshot, why)))?;
     json.list("warnings", |list| warnings(snapshot, |warning| list.text("", warning)))?;
     json.flag("emulated", agent.emulated)?;
@@ -177,22 +180,37 @@ fn warnings(snapshot: &Snapshot<'_>, mut emit: impl FnMut(fmt::Arguments<'_>) ->
             watchdog.lease_ms(&snapshot.agent.cluster.timing)
         ))?;
     }
-    for (index, disk) in snapshot.status.disks.iter().enumerate() {
-        let device = snapshot.data_device(index);
-        if disk.drain_ms > 0 && (disk.lio || (fencing.abort == Demand::Preferred && disk.abort == Some(false))) {
-            let target = if disk.lio { "is on LIO, which does not abort" } else { "cannot abort" };
-            emit(format_args!(
-                "{device} {target} the queued writes of a fenced node. Each fence waits {} for them \
-                 (fencing.drain_ms); a slower write can still reach the disk",
-                Age(disk.drain_ms.into())
-            ))?;
-        }
-        if fencing.persist == Demand::Preferred && disk.persist == Some(false) {
-            emit(format_args!(
-                "{device} forgets registrations when it loses power: an evicted node that has not rebooted can then \
-                 write until the disk is reserved again"
-            ))?;
-        }
+    let cannot_abort = |disk: &DataStatus| fencing.abort == Demand::Preferred && disk.abort == Some(false);
+    if let Some((disk, device)) = alike(snapshot, |disk| disk.drain_ms > 0 && (disk.lio || cannot_abort(disk))) {
+        let target = if disk.lio { "is on LIO, which does not abort" } else { "cannot abort" };
+        emit(format_args!(
+            "{device} {target} the queued writes of a fenced node. Each fence waits {} for them \
+             (fencing.drain_ms); a slower write can still reach the disk",
+            Age(disk.drain_ms.into())
+        ))?;
+    }
+    if let Some((_, device)) =
+        alike(snapshot, |disk| fencing.persist == Demand::Preferred && disk.persist == Some(false))
+    {
+        emit(format_args!(
+            "{device} forgets registrations when it loses power: an evicted node that has not rebooted can then \
+             write until the disk is reserved again"
+        ))?;
     }
     Ok(())
+}
+
+/// The first active disk that passes the test, and its name with the number of the others that do.
+fn alike<'a>(
+    snapshot: &Snapshot<'a>,
+    test: impl Fn(&DataStatus) -> bool,
+) -> Option<(&'a DataStatus, impl fmt::Display)> {
+    let mut disks = snapshot.active_disks().filter(|disk| test(disk));
+    let (first, others) = (disks.next()?, disks.count());
+    let device = snapshot.data_device(first.index.into());
+    let name = move |f: &mut fmt::Formatter<'_>| match others {
+        0 => f.write_str(device),
+        _ => write!(f, "{device}, like {others} more,"),
+    };
+    Some((first, fmt::from_fn(name)))
 }

@@ -68,7 +68,7 @@ pub fn with_snapshot<T>(
         failures: &[],
         versions: &[],
         request_pending: false,
-        paths: &[],
+        disks: &[],
         old_key: quorate::base::NodeSet::EMPTY,
         mismatches: &[],
         is_init: true,

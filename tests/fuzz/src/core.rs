@@ -6,7 +6,7 @@
 
 use quorate::api::socket;
 use quorate::base::view::Incarnations;
-use quorate::base::{Change, Incarnation, NodeId, NodeSet, Nonce, Phase, Proposal, Term, View, ViewId};
+use quorate::base::{Change, DiskSet, Incarnation, NodeId, NodeSet, Nonce, Phase, Proposal, Term, View, ViewId};
 use quorate::cluster::event::{Score, System};
 use quorate::cluster::{Boot, Event, Node, Settings};
 use quorate::config::{Cluster, Demand, check};
@@ -20,7 +20,7 @@ use crate::console::{cluster, with_snapshot};
 use crate::driver::Driver;
 use crate::input::Input;
 use crate::services;
-use crate::values::{self, SERVICES, node_id};
+use crate::values::{self, DISKS, SERVICES, node_id};
 
 /// The approximate number of steps per input. Longer sequences are not found by random search.
 const STEPS_MAX: u32 = 800;
@@ -48,7 +48,7 @@ fn play(bytes: &[u8]) -> Driver {
         clock_s: [7, 0, 1_795_000_000, u32::MAX - 1][usize::from(input.below(4))],
         random: 1,
     };
-    let disks = usize::from(settings.data_disks);
+    let disks = settings.data_disks.indices().iter().count();
     let mut driver = Driver::new(Node::new(settings, boot, 0), vec![target; disks]);
     while !input.is_empty() && driver.steps < STEPS_MAX {
         event(&mut input, &mut driver);
@@ -70,7 +70,7 @@ fn chosen(input: &mut Input<'_>) -> Cluster {
         chosen.fencing.persist = Demand::Preferred;
     }
     for name in ["/dev/sdc", "/dev/sdd", "/dev/sde"].into_iter().take(usize::from(odd >> 3 & 3)) {
-        let disk = quorate::config::DataDisk { device: name.try_into().expect("short") };
+        let disk = quorate::config::DataDisk { id: None, device: name.try_into().expect("short") };
         chosen.data.push(disk).expect("four fit");
     }
     if is(5) {
@@ -89,6 +89,10 @@ fn chosen(input: &mut Input<'_>) -> Cluster {
 fn event(input: &mut Input<'_>, driver: &mut Driver) {
     if input.skip(SERVICES) {
         return service_event(input, driver);
+    }
+    if input.skip(DISKS) {
+        let event = if input.flag() { Event::GiveUp(input.u8()) } else { Event::Withdrawn(values::disks(input)) };
+        return driver.step(event);
     }
     let peer = peer(input, driver);
     let disk = usize::from(input.u8()) % driver.targets.len();
@@ -249,6 +253,7 @@ fn beat(input: &mut Input<'_>, driver: &Driver) -> Heartbeat {
         staged: quorate::base::ConfigStamp::NONE,
         lockspaces: (input.peek() & 3).into(),
         returned_keys: quorate::base::NodeSet((input.peek() >> 4).into()),
+        disks: values::disk_report(input),
         eviction_request: input
             .flag()
             .then(|| EvictionRequest { node: values::node(input), incarnation: values::incarnation(input) }),
@@ -323,7 +328,8 @@ fn successor(input: &mut Input<'_>, driver: &Driver, from: NodeId, term: Term, b
         members,
         victims: out.without(members),
         reregister: values::nodes(input).intersection(members),
-        cleared_disks: input.u8(),
+        cleared_disks: DiskSet(input.u8().into()),
+        disks: values::disk_changes(input),
         forgotten: NodeSet::EMPTY,
         incarnations,
         holds_qdisk: input.flag(),

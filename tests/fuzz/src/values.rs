@@ -4,12 +4,12 @@
 use quorate::base::limits::{NODES_MAX, PAGE_LOCKSPACES_MAX};
 use quorate::base::view::Incarnations;
 use quorate::base::{
-    Change, ClusterId, ConfigStamp, Directives, Incarnation, JoinGeneration, JoinGenerations, LockspaceError,
-    LockspaceName, NodeId, NodeSet, Nonce, Phase, PrKey, Proposal, Term, View, ViewId,
+    Change, ClusterId, ConfigStamp, Directives, DiskChanges, DiskSet, Incarnation, JoinGeneration, JoinGenerations,
+    LockspaceError, LockspaceName, NodeId, NodeSet, Nonce, Phase, PrKey, Proposal, Term, View, ViewId,
 };
 use quorate::disk::{NodeFlags, Slot};
 use quorate::scsi::{Capabilities, Held, Port, PrCommand, PrError, PrReply, Registrant};
-use quorate::wire::{EvictionRequest, Heartbeat, LockspaceOrder, LockspaceReport, Message};
+use quorate::wire::{DiskReport, EvictionRequest, Heartbeat, LockspaceOrder, LockspaceReport, Message};
 
 use crate::input::Input;
 use crate::services;
@@ -19,6 +19,8 @@ pub const CLUSTER: ClusterId = ClusterId(0x63d2);
 
 /// In a script, this byte announces a value or an event of services.
 pub const SERVICES: u8 = 0xd3;
+/// And this one a value or an event of data disks that come or go.
+pub const DISKS: u8 = 0xd5;
 
 pub fn node_id(id: u8) -> NodeId {
     NodeId::new(id).expect("1..=64")
@@ -78,7 +80,8 @@ pub fn view(input: &mut Input<'_>) -> View {
         members: nodes(input),
         victims: nodes(input),
         reregister: nodes(input),
-        cleared_disks: input.u8(),
+        cleared_disks: DiskSet(input.u8().into()),
+        disks: disk_changes(input),
         forgotten: nodes(input),
         incarnations,
         holds_qdisk: input.flag(),
@@ -124,7 +127,29 @@ pub fn heartbeat(input: &mut Input<'_>) -> Heartbeat {
         lockspaces: (input.peek() & 7).into(),
         eviction_request: input.flag().then(|| EvictionRequest { node: node(input), incarnation: incarnation(input) }),
         returned_keys: NodeSet::EMPTY,
+        disks: disk_report(input),
     }
+}
+
+/// Rare, so that most views let a node go on.
+pub fn disk_changes(input: &mut Input<'_>) -> DiskChanges {
+    if !input.skip(DISKS) {
+        return DiskChanges::NONE;
+    }
+    DiskChanges { pending: disks(input), dropped: disks(input), registering: nodes(input) }
+}
+
+pub fn disk_report(input: &mut Input<'_>) -> DiskReport {
+    if !input.skip(DISKS) {
+        return DiskReport::default();
+    }
+    let (unreachable, withdrawn, give_up) = (disks(input), disks(input), disks(input));
+    DiskReport { unreachable, withdrawn, give_up, settled: input.flag(), ready: input.flag() }
+}
+
+/// Some of the first disks, and of the last.
+pub fn disks(input: &mut Input<'_>) -> DiskSet {
+    DiskSet(u64::from(input.u8()).rotate_right(2))
 }
 
 pub fn message(input: &mut Input<'_>) -> Message {

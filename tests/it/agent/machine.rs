@@ -64,7 +64,7 @@ fn a_second_agent_resets_the_machine_only_if_the_first_has_died() {
 }
 
 #[test]
-fn an_agent_that_has_left_disarms_the_watchdog_and_has_no_successor() {
+fn an_agent_that_has_left_disarms_the_watchdog_and_has_a_successor_only_if_it_was_clean() {
     if !inside(MACHINE) {
         return;
     }
@@ -75,9 +75,15 @@ fn an_agent_that_has_left_disarms_the_watchdog_and_has_no_successor() {
     wait_until("the loop feeds the watchdog", || fs::read("/run/watchdog").unwrap().len() > 1);
     assert_eq!(run(lab.command().args(["leave", "--now", "--yes"])).0, Some(0));
     assert_eq!((first.wait_end(), fs::read("/run/watchdog").unwrap().pop()), (Some(0), Some(b'V')));
-    let mut second = Agent::start(&mut agent(&lab, &[]));
-    second.wait_line("quorate agent: this node has left the cluster in this boot");
-    assert_eq!(second.wait_end(), Some(85));
+    // This machine has no disk, which is a fault only behind an open gate.
+    let second = Agent::start(&mut agent(&lab, &[]));
+    wait_until("the second agent answers", || run(lab.command().arg("stats")).0 == Some(0));
+    drop(second);
+    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap().trim().replace('-', "");
+    fs::write(format!("/run/quorate/gate-{boot}"), "left\na disk has failed").unwrap();
+    let mut third = Agent::start(&mut agent(&lab, &[]));
+    third.wait_line("quorate agent: this node has left the cluster in this boot, and a disk has failed");
+    assert_eq!(third.wait_end(), Some(85));
 }
 
 #[test]

@@ -4,6 +4,7 @@
 use std::fmt::Write as _;
 
 use quorate::api::{Exit, State, reply, socket};
+use quorate::base::limits::DATA_DISKS_MAX;
 use quorate::base::limits::PLOCKS_MAX;
 use quorate::base::lockspace::{LockspaceError, LockspaceName};
 use quorate::base::trace::Ring;
@@ -95,11 +96,12 @@ fn status_of_a_starting_node() {
     status.gate_open = None;
     status.waiting_for = Waiting::Startup;
     status.qdisk = None;
+    status.keys.clear();
     status.disks[0] = DataStatus {
         usable: false,
         hung: false,
         registered: false,
-        keys: heapless::Vec::new(),
+        key_count: 0,
         generation: 0,
         reservation: None,
         read_ms_ago: None,
@@ -108,7 +110,7 @@ fn status_of_a_starting_node() {
         drain_ms: 0,
         persist: None,
         refused: Some(TargetRefusal::NoPersistence),
-        error: None,
+        ..status.disks[0].clone()
     };
     status.nodes.iter_mut().for_each(|row| {
         row.member = false;
@@ -618,8 +620,9 @@ fn the_largest_cluster_fits_into_80_columns() {
     let device = format!("/{}", "d".repeat(59));
     let mut disk = status.disks[0].clone();
     disk.refused = Some(TargetRefusal::NoPreemptAbort);
-    disk.keys.clear();
-    while disk.keys.push(PrKey::new(cluster.id, node(64), Incarnation(u32::MAX))).is_ok() {}
+    disk.key_count = quorate::base::limits::KEYS_MAX;
+    let key = PrKey::new(cluster.id, node(64), Incarnation(u32::MAX));
+    status.keys = (0..status.keys.capacity()).map(|at| ((at % DATA_DISKS_MAX) as u8, key)).collect();
     status.disks.clear();
     cluster.data.clear();
     let heuristics = &mut cluster.qdisk.as_mut().unwrap().heuristics;
@@ -630,9 +633,9 @@ fn the_largest_cluster_fits_into_80_columns() {
     };
     heuristics.clear();
     while heuristics.push(heuristic.clone()).is_ok() {}
-    for _ in 0..quorate::base::limits::DATA_DISKS_MAX {
-        status.disks.push(disk.clone()).unwrap();
-        cluster.data.push(quorate::config::DataDisk { device: device.as_str().try_into().unwrap() }).unwrap();
+    for index in 0..DATA_DISKS_MAX as u8 {
+        status.disks.push(DataStatus { index, ..disk.clone() }).unwrap();
+        cluster.data.push(quorate::config::DataDisk { id: None, device: device.as_str().try_into().unwrap() }).unwrap();
     }
     with(&status, &cluster, |snapshot| {
         for topic in Topic::ALL {

@@ -5,7 +5,7 @@ use std::fs;
 use quorate::api::{Client, Reply, State as Progress};
 use quorate::base::directives::Verb;
 use quorate::base::service::{Obstacle, OnStuck, State};
-use quorate::base::{Incarnation, NodeFailure, PrKey, Text};
+use quorate::base::{Incarnation, NodeFailure, Text};
 use quorate::cluster::status::Stage;
 use quorate::config::hook::{Kind, Kinds};
 use quorate::config::{Address, Hook};
@@ -71,7 +71,7 @@ const STATES: &[(Edit, u64, &str)] = &[
     (|w| w.agreed(Verb::Freeze, None), 600, "degraded: service web is frozen"),
     (|w| w.and(|w| w.report(1).failure = Some(CRASHED)), 0, "degraded: service web has failed recently on my-vm1"),
     (
-        |w| w.and(|w| w.status.disks[0].keys.push(PrKey(0x1234)).unwrap()),
+        |w| w.and(|w| crate::support::scene::add_foreign_key(&mut w.status)),
         5,
         "degraded: a data disk has the key of another cluster",
     ),
@@ -190,7 +190,7 @@ fn hook_gauge_and_check_tell_a_death_and_not_a_leave() {
     assert_eq!(reply.state, Progress::Waiting);
     wait_check(
         0,
-        "QUORATE OK - unless this lasts: this node runs quorate 0.1.0 until its next boot; 9.9.9 is installed",
+        "QUORATE OK - unless this lasts: this node runs quorate 0.1.0 until it is restarted; 9.9.9 is installed",
     );
     assert_eq!(lab.quorate(1, &["check", "--mistake"]).0, Some(3));
 }

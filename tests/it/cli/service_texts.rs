@@ -135,7 +135,8 @@ impl World {
     }
 
     pub fn with_snapshot<T>(&self, use_snapshot: impl FnOnce(&Snapshot<'_>) -> T) -> T {
-        let specs: Vec<_> = self.cluster.services.iter().map(|service| ServiceSpec::of(&service)).collect();
+        let specs: Vec<_> =
+            self.cluster.services.iter().map(|service| ServiceSpec::of(&service, &self.cluster)).collect();
         let view = &self.status.view.as_ref().unwrap().0;
         let overview = Overview { view, specs: &specs, reports: &self.reports, plan: Plan::default() };
         let may_request = &|request| overview.check(request);

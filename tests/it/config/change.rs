@@ -6,7 +6,7 @@ use quorate::cluster::Settings;
 use quorate::config::build::Loopback;
 use quorate::config::console::Password;
 use quorate::config::defaults::WATCHDOG;
-use quorate::config::{Cluster, Demand, Login, blob, change, secrets};
+use quorate::config::{Cluster, DataDisk, Demand, Login, blob, change, secrets};
 
 fn node(id: u8) -> NodeId {
     NodeId::new(id).unwrap()
@@ -35,12 +35,11 @@ type Edit = fn(&mut Cluster);
 fn a_refused_change_is_named_by_its_place() {
     let before = cluster(3);
     // The last field says whether the core can detect the change. It knows no names, keys or devices.
-    let cases: [(&str, Edit, bool); 13] = [
+    let cases: [(&str, Edit, bool); 12] = [
         ("cluster.version", |new| new.version -= 1, true),
         ("cluster", |new| new.name = "b".try_into().unwrap(), false),
         ("cluster.port", |new| new.port += 1, false),
-        ("data", |new| new.data[0].device = "other".try_into().unwrap(), false),
-        ("data", |new| new.data.push(new.data[0].clone()).unwrap_or(()), true),
+        ("qdisk", |new| new.qdisk.as_mut().unwrap().device = "other".try_into().unwrap(), false),
         ("fencing", |new| new.fencing.abort = Demand::Preferred, true),
         ("cluster.wait_for_all", |new| new.wait_for_all = !new.wait_for_all, true),
         ("qdisk.votes", |new| new.qdisk.as_mut().unwrap().votes += 1, false),
@@ -57,6 +56,30 @@ fn a_refused_change_is_named_by_its_place() {
         let (named, taken) = judged(&before, &after);
         assert_eq!(named, place);
         assert!(!(core && taken), "{place}: the core would accept it");
+    }
+}
+
+#[test]
+fn data_disks_keep_their_ids_and_one_of_them_stays() {
+    let with = |disks: &str| {
+        let disk = |word: &str| {
+            let (device, id) = word.split_once('=').map_or((word, None), |(device, id)| (device, id.parse().ok()));
+            DataDisk { id, device: device.try_into().unwrap() }
+        };
+        Cluster { data: disks.split(' ').map(disk).collect(), ..cluster(3) }
+    };
+    for (after, refusal) in [
+        ("lun:1 lun:2 lun:3 lun:4", ""),
+        ("lun:1 lun:3=3", ""),
+        ("lun:2=2 lun:9=64", ""),
+        ("lun:1 lun:3", "data[2].id: lun:3 has id 3 in the running cluster, and would get 2"),
+        ("lun:1 lun:2 lun:4", "data[3].id: lun:4 would get the id of lun:3"),
+        ("lun:1 lun:2 lun:3-part1=4", "data[3].device: lun:3-part1 is on the LUN of the data disk lun:3"),
+        ("lun:4=4", "data: none of the present data disks would stay"),
+    ] {
+        let said = change::disks(&with("lun:1 lun:2 lun:3"), &with(after)).err().map(|why| why.to_string());
+        let said = said.unwrap_or_default();
+        assert!(said.starts_with(refusal) && said.is_empty() == refusal.is_empty(), "{after}: {said}");
     }
 }
 

@@ -5,9 +5,11 @@ use quorate::api::State;
 use quorate::api::reply::Activation;
 use quorate::base::{ConfigStamp, NodeSet};
 use quorate::config::Cluster;
+use quorate::scsi::paths::PathCount;
 use quorate::ui::console::{PAGER_MS_MAX, WATCH_MS};
 use quorate::ui::query::Query;
 use quorate::ui::request::{FilePath, NodeName, Request};
+use quorate::ui::snapshot::DiskInfo;
 use quorate::ui::{AgentInfo, Form, Snapshot, Topic, answer};
 
 use crate::support::scene::{active, cluster, with};
@@ -261,7 +263,8 @@ fn unsupported_commands_are_refused_with_a_remedy() {
 fn a_path_that_is_not_in_use_is_an_alarm() {
     with(&active(), &cluster(), |snapshot| {
         for (in_use, alarm) in [(4, false), (3, true)] {
-            let agent = AgentInfo { paths: &[quorate::scsi::paths::PathCount { in_use, known: 4 }], ..*snapshot.agent };
+            let disks = [DiskInfo { paths: PathCount { in_use, known: 4 }, ..DiskInfo::default() }];
+            let agent = AgentInfo { disks: &disks, ..*snapshot.agent };
             let snapshot = Snapshot { agent: &agent, ..*snapshot };
             let mut session = Session::new(&snapshot);
             session.step("status", b"status\r");

@@ -7,15 +7,15 @@ use quorate::base::service::{
     Failure, Fault, Finding, Obstacle, OnStuck, Operation, Order, Plan, Record, ServiceReport, State,
 };
 use quorate::base::{
-    Account, Change, ConfigStamp, Incarnation, JoinGeneration, JoinGenerations, LockspaceName, NodeFailure, NodeSet,
-    Nonce, PLOCK_ITEMS, Phase, Plock, PlockAnswer, PlockItem, PlockRequest, PlockResult, Proposal, Text,
+    Account, Change, ConfigStamp, DiskSet, Incarnation, JoinGeneration, JoinGenerations, LockspaceName, NodeFailure,
+    NodeSet, Nonce, PLOCK_ITEMS, Phase, Plock, PlockAnswer, PlockItem, PlockRequest, PlockResult, Proposal, Text,
 };
 use quorate::disk::NodeFlags;
 use quorate::wire::envelope::{HEAD_BYTES, TAG_BYTES};
 use quorate::wire::verifier::NOISE_MAX;
 use quorate::wire::{
-    Envelope, EvictionRequest, Heartbeat, Key, Keys, LockspaceOrder, LockspaceReport, LockspacesPage, Message, Opened,
-    Refusal, Sequences, ServicesReport, Verifier, seal,
+    DiskReport, Envelope, EvictionRequest, Heartbeat, Key, Keys, LockspaceOrder, LockspaceReport, LockspacesPage,
+    Message, Opened, Refusal, Sequences, ServicesReport, Verifier, seal,
 };
 
 const KEY: [u8; 32] = [0x42; 32];
@@ -70,6 +70,13 @@ fn heartbeat() -> Message {
         lockspaces: 3,
         eviction_request: Some(EvictionRequest { node: node(3), incarnation: Incarnation(70) }),
         returned_keys: NodeSet::EMPTY,
+        disks: DiskReport {
+            unreachable: DiskSet(1),
+            withdrawn: DiskSet(2),
+            give_up: DiskSet(4),
+            settled: true,
+            ready: false,
+        },
     })
 }
 
@@ -297,7 +304,14 @@ fn the_largest_messages_fit() {
             staged: ConfigStamp { version: u32::MAX, digest: u32::MAX },
             lockspaces: u32::MAX,
             eviction_request: Some(EvictionRequest { node: node(64), incarnation: Incarnation(u32::MAX) }),
-            returned_keys: NodeSet::EMPTY,
+            returned_keys: NodeSet(u64::MAX),
+            disks: DiskReport {
+                unreachable: DiskSet::ALL,
+                withdrawn: DiskSet::ALL,
+                give_up: DiskSet::ALL,
+                settled: true,
+                ready: true,
+            },
         }),
         lockspaces_max(),
         Message::LockspaceOrder {

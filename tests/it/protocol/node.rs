@@ -145,7 +145,7 @@ impl World {
             // Watchdogs fence instead of reservations.
             ["watchdogs"] => {
                 self.settings.fencing.watchdog = Some(WATCHDOG);
-                self.settings.data_disks = 0;
+                self.settings.data_disks = quorate::cluster::event::DiskList::first(0);
             }
             ["quorum", "disk", "on", "the", "data", "disk"] => self.settings.shares_lun = true,
             ["no", "clock"] => self.clockless = true,

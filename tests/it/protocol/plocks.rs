@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use quorate::base::limits::PLOCK_ENTRIES_MAX;
 use quorate::base::{
-    Incarnation, Incarnations, NodeId, NodeSet, PLOCK_ITEMS, Plock, PlockItem, PlockRequest, PlockResult, Term, View,
-    ViewId,
+    DiskChanges, DiskSet, Incarnation, Incarnations, NodeId, NodeSet, PLOCK_ITEMS, Plock, PlockItem, PlockRequest,
+    PlockResult, Term, View, ViewId,
 };
 use quorate::cluster::plocks::Plocks;
 use quorate::wire::Message;
@@ -120,7 +120,8 @@ impl World {
                 members: NodeSet::EMPTY,
                 victims: NodeSet::EMPTY,
                 reregister: NodeSet::EMPTY,
-                cleared_disks: 0,
+                cleared_disks: DiskSet::EMPTY,
+                disks: DiskChanges::NONE,
                 forgotten: NodeSet::EMPTY,
                 incarnations: Incarnations::NONE,
                 holds_qdisk: false,

@@ -262,10 +262,10 @@ fn impossible_values_are_refused_with_their_field() {
         (48, &[2], "promised"),
         (60, &[65], "term"),
         (61, &[1], "reserved"),
-        (448, &[15], "directives"),
-        (980, &[64], "directives"),
-        (981, &[65], "directives"),
-        (1140, &[1], "reserved"),
+        (479, &[15], "directives"),
+        (1042, &[64], "directives"),
+        (1043, &[65], "directives"),
+        (1202, &[1], "reserved"),
     ] {
         assert_eq!(decode(&forged(&good, at, bytes), home(3), 0), Err(RecordError::Value(field)), "byte {at}");
     }

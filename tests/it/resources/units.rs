@@ -233,7 +233,7 @@ fn the_units_of_the_configuration_have_a_drop_in() {
         next.version += 1;
         configure(&mut next, &with_units(["b.service", "c.service"]));
         let mut follow = |cluster: &Cluster| {
-            let spec = &ServiceSpec::of(&cluster.services.iter().next().unwrap());
+            let spec = &ServiceSpec::of(&cluster.services.iter().next().unwrap(), cluster);
             resources.follow([Supervised { spec, is_starting: false, is_forgotten: false }].into_iter(), &next);
         };
         follow(&lab.cluster);

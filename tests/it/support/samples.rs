@@ -6,7 +6,8 @@ use quorate::base::directives::{Directive, Flags, ServiceRequest, Verb};
 use quorate::base::limits::NODES_MAX;
 use quorate::base::view::Incarnations;
 use quorate::base::{
-    ClusterId, Directives, Incarnation, NodeId, NodeSet, Nonce, Phase, Proposal, ServiceId, Term, View, ViewId,
+    ClusterId, Directives, DiskChanges, DiskSet, Incarnation, NodeId, NodeSet, Nonce, Phase, Proposal, ServiceId, Term,
+    View, ViewId,
 };
 use quorate::disk::{Expect, Header, NodeFlags, Slot};
 
@@ -36,7 +37,8 @@ pub fn view(sequence: u64) -> View {
         members: nodes(&[1, 2, 3]),
         victims: nodes(&[4, 5]),
         reregister: nodes(&[2]),
-        cleared_disks: 0b10,
+        cleared_disks: DiskSet(0b10),
+        disks: DiskChanges { pending: DiskSet(0b100), dropped: DiskSet(0b1000), registering: nodes(&[2]) },
         forgotten: nodes(&[5]),
         incarnations,
         holds_qdisk: true,
@@ -78,7 +80,8 @@ pub fn view_max() -> View {
         members: NodeSet(u64::MAX),
         victims: NodeSet(u64::MAX),
         reregister: NodeSet(u64::MAX),
-        cleared_disks: u8::MAX,
+        cleared_disks: DiskSet::ALL,
+        disks: DiskChanges { pending: DiskSet::ALL, dropped: DiskSet::ALL, registering: NodeSet(u64::MAX) },
         forgotten: NodeSet(u64::MAX),
         incarnations: Incarnations([Incarnation(u32::MAX); NODES_MAX]),
         holds_qdisk: true,

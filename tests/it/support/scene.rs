@@ -4,12 +4,13 @@
 use quorate::base::trace::Ring;
 use quorate::base::view::Incarnations;
 use quorate::base::{
-    Change, ConfigStamp, Incarnation, LockspaceError, LockspaceName, NodeId, NodeSet, Phase, PrKey, Term, View, ViewId,
+    Change, ConfigStamp, DiskChanges, DiskSet, Incarnation, LockspaceError, LockspaceName, NodeId, NodeSet, Phase,
+    PrKey, Term, View, ViewId,
 };
 use quorate::cluster::event::SelfFence;
 use quorate::cluster::plocks::Plocks;
-use quorate::cluster::requests::{Departure, DepartureReason, RequestRefused};
-use quorate::cluster::status::{DataStatus, NodeStatus, QdiskStatus, Stage, Status, TargetRefusal, Waiting};
+use quorate::cluster::requests::{Departure, DepartureReason, GiveUpRefused, RequestRefused};
+use quorate::cluster::status::{DataStatus, DiskRole, NodeStatus, QdiskStatus, Stage, Status, TargetRefusal, Waiting};
 use quorate::cluster::trace::Trace;
 use quorate::config::Cluster;
 use quorate::config::schema::text;
@@ -42,10 +43,10 @@ pub fn active() -> Status {
     let cluster = cluster();
     let mut incarnations = Incarnations::NONE;
     let mut nodes = heapless::Vec::new();
-    let mut keys = heapless::Vec::new();
+    let mut keys = Vec::new();
     for id in 1..=5 {
         incarnations.raise(node(id), Incarnation(7));
-        keys.push(PrKey::new(cluster.id, node(id), Incarnation(7))).unwrap();
+        keys.push(PrKey::new(cluster.id, node(id), Incarnation(7)));
         let row = NodeStatus {
             id: node(id),
             votes: 1,
@@ -62,6 +63,8 @@ pub fn active() -> Status {
             longest_silence_ms: [0, 412, 398, 3_140, 405][usize::from(id) - 1],
             slot_ms_ago: Some(90 * u64::from(id)),
             returned_keys: NodeSet::EMPTY,
+            disks: Default::default(),
+            unsettled: false,
             victim: false,
             fence_refused: None,
             ack_refused: Some(RequestRefused::NotAwaited),
@@ -74,7 +77,8 @@ pub fn active() -> Status {
         members: set(&[1, 2, 3, 4, 5]),
         victims: NodeSet::EMPTY,
         reregister: NodeSet::EMPTY,
-        cleared_disks: 0,
+        cleared_disks: DiskSet::EMPTY,
+        disks: DiskChanges::NONE,
         forgotten: NodeSet::EMPTY,
         incarnations,
         holds_qdisk: true,
@@ -85,10 +89,15 @@ pub fn active() -> Status {
     };
     let mut disks = heapless::Vec::new();
     let disk = DataStatus {
+        index: 0,
+        role: DiskRole::Active,
+        hindrance: None,
         usable: true,
         hung: false,
         registered: true,
-        keys,
+        key_count: keys.len(),
+        foreign_key: None,
+        give_up_refused: Some(GiveUpRefused::Last),
         generation: 5,
         reservation: Some(Held { key: PrKey::new(cluster.id, node(5), Incarnation(7)), kind: 5 }),
         read_ms_ago: Some(310),
@@ -119,6 +128,9 @@ pub fn active() -> Status {
         waiting_for: Waiting::Nothing,
         alarms: Default::default(),
         nodes,
+        keys: keys.iter().map(|key| (0, *key)).collect(),
+        withdrawing: DiskSet::EMPTY,
+        needs_reboot: None,
         qdisk: Some(QdiskStatus {
             votes: 4,
             usable: true,
@@ -169,8 +181,8 @@ pub fn blocked() -> Status {
     let qdisk = status.qdisk.as_mut().unwrap();
     *qdisk = QdiskStatus { usable: false, good_ms_ago: Some(62_000), hung: true, adopted: false, errors: 17, ..*qdisk };
     qdisk.fault = Some(HeaderFault::OtherCluster(quorate::base::ClusterId(4711)));
+    add_foreign_key(&mut status);
     let disk = &mut status.disks[0];
-    disk.keys.push(PrKey(0x1234)).unwrap();
     (disk.abort, disk.drain_ms) = (Some(false), 7000);
     disk.persist = Some(false);
     disk.error = Some(PrError::Transport);
@@ -361,7 +373,7 @@ pub fn with_plocks<T>(
         failures: &[],
         versions: &[],
         request_pending: false,
-        paths: &[],
+        disks: &[],
         old_key: quorate::base::NodeSet::EMPTY,
         mismatches: &[],
         is_init: true,
@@ -377,4 +389,10 @@ pub fn reply<T: serde::de::DeserializeOwned>(query: &str, snapshot: &Snapshot<'_
     let mut answer = String::new();
     quorate::ui::answer::answer(query, snapshot, &mut answer).unwrap();
     serde_json::from_str(answer.strip_prefix("quorate 1 0\n").expect(&answer)).unwrap()
+}
+
+/// Puts a key of another cluster on the first data disk.
+pub fn add_foreign_key(status: &mut Status) {
+    status.keys.push((0, PrKey(0x1234))).unwrap();
+    (status.disks[0].key_count, status.disks[0].foreign_key) = (status.keys.len(), Some(PrKey(0x1234)));
 }

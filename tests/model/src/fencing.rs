@@ -122,7 +122,7 @@ impl Steps<'_> {
         let doubtful = mask(entry.view.victims) & mask(entry.view.reregister);
         let pending = |peer: usize| {
             (0..self.model.disks).any(|disk| {
-                entry.view.cleared_disks & 1 << disk != 0 && n.ordered_keys_read & 1 << (peer + 3 * disk) == 0
+                entry.view.cleared_disks.contains(disk) && n.ordered_keys_read & 1 << (peer + 3 * disk) == 0
             })
         };
         let seen_later = |peer: usize| self.s.nodes[peer].incarnation > entry.incarnations[peer];

@@ -64,7 +64,7 @@ impl Steps<'_> {
             0 => 0,
             known => {
                 let known = self.proposals.get(known);
-                if known.view.reregister.contains(id(node)) { known.view.cleared_disks } else { 0 }
+                if known.view.reregister.contains(id(node)) { known.view.cleared_disks.0 } else { 0 }
             }
         };
         let is_same_victim = |peer: &usize| {

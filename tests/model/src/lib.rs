@@ -8,6 +8,7 @@ mod check;
 pub mod data_disk;
 mod disks;
 mod fencing;
+pub mod growth;
 mod learn;
 pub mod lockspaces;
 pub mod model;

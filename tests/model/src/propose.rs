@@ -1,6 +1,6 @@
 //! The contents of a new view, and the reasons for it (`next_view::build`, `agree::poll_plan`).
 
-use quorate::base::View;
+use quorate::base::{DiskChanges, DiskSet, View};
 
 use crate::model::{NOBODY, Steps};
 use crate::proposals::{LIVES_SHIFT, mask, name, real_incarnations, set};
@@ -48,9 +48,10 @@ impl Steps<'_> {
             forgotten = members & warm;
         }
         let reregister = self.reregister_order(node, n.base, members, victims, forgotten);
-        let base_lost =
-            base.filter(|base| mask(base.view.reregister) & reregister != 0).map_or(0, |base| base.view.cleared_disks);
-        let cleared_disks = if base.is_some() && reregister != 0 { base_lost | n.lost } else { 0 };
+        let base_lost = base
+            .filter(|base| mask(base.view.reregister) & reregister != 0)
+            .map_or(0, |base| base.view.cleared_disks.0);
+        let cleared_disks = DiskSet(if base.is_some() && reregister != 0 { base_lost | u64::from(n.lost) } else { 0 });
         let mut sequence = base.map_or(0, |base| base.view.id.sequence as u8).max(n.sequence) + 1;
         if !qdisk && self.model.has(Rule::LivesInNames) {
             // Unlike the core, the model restarts the low bits here, since its bound on views counts them.
@@ -69,6 +70,7 @@ impl Steps<'_> {
             victims: set(victims),
             reregister: set(reregister),
             cleared_disks,
+            disks: DiskChanges::NONE,
             forgotten: set(forgotten),
             incarnations: real_incarnations(incarnations),
             holds_qdisk: qdisk,
@@ -154,8 +156,8 @@ impl Steps<'_> {
                 })
             });
             let order = self.lost_state_members(node, n.committed);
-            let ordered =
-                order & !mask(entry.view.reregister) != 0 || (order != 0 && n.lost & !entry.view.cleared_disks != 0);
+            let ordered = order & !mask(entry.view.reregister) != 0
+                || (order != 0 && !DiskSet(n.lost.into()).is_subset(entry.view.cleared_disks));
             let reported = active && mask(entry.view.reregister) != 0 && self.all_reported(node, n.committed);
             let adopt = active && self.qdisk_usable(node) && !self.is_adopted(node);
             if lost == 0 && joiners == 0 && !foreign && !claim && !drop && !ordered && !reported && !adopt {

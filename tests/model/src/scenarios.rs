@@ -1,6 +1,6 @@
 //! The models: small clusters with their initial states and possible faults.
 
-use quorate::base::{NodeSet, View, ViewId};
+use quorate::base::{DiskChanges, DiskSet, NodeSet, View, ViewId};
 
 use crate::model::{Faults, Model};
 use crate::proposals::{Proposals, real, real_incarnations, set, term};
@@ -273,7 +273,8 @@ fn first_view(members: u8, incarnations: [u8; NODES], leader: usize, qdisk: bool
         members: set(members),
         victims: NodeSet::EMPTY,
         reregister: NodeSet::EMPTY,
-        cleared_disks: 0,
+        cleared_disks: DiskSet::EMPTY,
+        disks: DiskChanges::NONE,
         forgotten: NodeSet::EMPTY,
         incarnations: real_incarnations(incarnations),
         holds_qdisk: qdisk,

@@ -10,7 +10,8 @@ use std::rc::Rc;
 use quorate::base::directives::{Flags, ServiceRequest, Verb};
 use quorate::base::service::{Fault, Operation, Outcome, State};
 use quorate::base::{
-    ConfigStamp, Directives, DiskSet, Incarnation, Incarnations, NodeId, NodeSet, ServiceId, Term, View, ViewId,
+    ConfigStamp, Directives, DiskChanges, DiskSet, Incarnation, Incarnations, NodeId, NodeSet, ServiceId, Term, View,
+    ViewId,
 };
 use quorate::cluster::event::{Op, System};
 use quorate::cluster::services::spec::{ResourceSpec, Role, ServiceSpec};
@@ -161,7 +162,8 @@ impl World {
             members: (0..nodes).map(id).collect(),
             victims: NodeSet::EMPTY,
             reregister: NodeSet::EMPTY,
-            cleared_disks: 0,
+            cleared_disks: DiskSet::EMPTY,
+            disks: DiskChanges::NONE,
             forgotten: NodeSet::EMPTY,
             incarnations: Incarnations::NONE,
             holds_qdisk: true,

@@ -2,5 +2,6 @@
 
 mod caps;
 mod data_disk;
+mod growth;
 mod regressions;
 mod target;

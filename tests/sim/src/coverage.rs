@@ -41,6 +41,8 @@ kinds! {
     "command failed" = Event::PrDone { outcome: Err(_), .. },
     "fence" = Event::Fence(_),
     "confirm off" = Event::ConfirmOff(_),
+    "give up" = Event::GiveUp(_),
+    "withdrawn" = Event::Withdrawn(_),
     "dismiss" = Event::Dismiss,
     "admit" = Event::Admit(_),
     "expect pause" = Event::ExpectPause(_),
@@ -96,9 +98,10 @@ pub struct Coverage {
 
 type IsWorld = fn(&crate::Options) -> bool;
 
-const WORLDS: [(&str, IsWorld); 4] = [
+const WORLDS: [(&str, IsWorld); 5] = [
     ("the shipped timing", |options| options.timing == quorate::config::TIMING),
     ("eight disks", |options| options.data_disks == 8),
+    ("disks that come and go beside services", |options| options.spare_disks > 0 && options.services > 0),
     ("several paths", |options| options.paths > 1),
     ("slow writes", |options| options.slow_writes > 0),
 ];

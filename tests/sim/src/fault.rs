@@ -156,9 +156,13 @@ pub enum Fault {
     Withdrawal,
     /// A mount is killed while it waits for its lockspace.
     MountKilled,
+    /// A data disk dies, and operators give it up. Only in worlds with spare disks.
+    DiskDies,
+    /// All machines lose power at once. Only in worlds with spare disks.
+    PowerCut,
     /// An operator asks a node to have another one fenced.
     FenceByHand,
-    /// An operator makes a node leave.
+    /// An operator makes a node leave. It reboots, or its agent starts again.
     Leave,
     /// An operator announces that a node may be paused. It does so in time, too long, or not at all.
     AnnouncedPause,
@@ -170,7 +174,7 @@ pub enum Fault {
 
 impl Fault {
     /// All faults.
-    pub const ALL: [Fault; 80] = [
+    pub const ALL: [Fault; 82] = [
         Fault::Crash,
         Fault::Pause,
         Fault::PauseUnnoticed,
@@ -246,6 +250,8 @@ impl Fault {
         Fault::TargetRollBack,
         Fault::Withdrawal,
         Fault::MountKilled,
+        Fault::DiskDies,
+        Fault::PowerCut,
         Fault::FenceByHand,
         Fault::Leave,
         Fault::AnnouncedPause,

@@ -80,6 +80,9 @@ struct Arguments {
     /// number of data disks, 1 to 8
     #[argh(option)]
     disks: Option<u8>,
+    /// number of further disks, which configurations add and remove; agents also restart
+    #[argh(option)]
+    spare_disks: Option<u8>,
     /// put the quorum disk on the LUN of the first data disk
     #[argh(switch)]
     same_lun: bool,
@@ -107,7 +110,7 @@ struct Arguments {
     services: bool,
     /// switch these off: services, lockspaces, applies, same-lun, votes, timing, paths, slow-writes, lost-answers,
     /// stale-keys, second-network, loss, damage, duplicates, replays, delays, slow-disks, spikes, pauses, last-split,
-    /// drift, manners
+    /// drift, manners, spare-disks
     #[argh(option, from_str_fn(parse_without))]
     without: Option<Vec<Nuisance>>,
     /// draw the events of the run from this seed, and the world from --seed
@@ -166,6 +169,7 @@ impl Arguments {
             watchdog: self.watchdog,
             nodes: self.nodes,
             disks: self.disks,
+            spare_disks: self.spare_disks,
             lockspaces: self.lockspaces,
             applies: self.applies,
             services: self.services,
@@ -323,7 +327,7 @@ mod tests {
     #[test]
     fn the_replay_command_repeats_every_override() {
         let given = "--chance 7 --only-safety --accident copy --watchdog --target lio --paths 2 --applies --services \
-            --nodes 3 --disks 2 --lockspaces 1 --same-lun --faults crash,qdisk-hang-all --for 60 \
+            --nodes 3 --disks 2 --spare-disks 1 --lockspaces 1 --same-lun --faults crash,qdisk-hang-all --for 60 \
                      --without stale-keys,votes";
         let args: Vec<&str> = given.split_whitespace().collect();
         let arguments = Arguments::from_args(&["sim"], &args).expect("the simulator's own arguments");

@@ -29,6 +29,8 @@ const SERVICES_STREAM: u64 = 0x5157_4f52_4d00_005d;
 const STORAGE_STREAM: u64 = 0x5157_4f52_4d00_0060;
 /// Selects the timing of a seed.
 const TIMING_STREAM: u64 = 0x5157_4f52_4d00_0061;
+/// Selects the seeds whose data disks come and go.
+const GROWTH_STREAM: u64 = 0x5157_4f52_4d00_0062;
 /// Two clocks that are off by this much in opposite directions differ by just under 2 %, which the margins allow for.
 const DRIFT_PPM_MAX: u64 = 9_900;
 
@@ -55,8 +57,10 @@ pub struct Options {
     pub heuristics: bool,
     /// The clients' network has a router that answers.
     pub router: bool,
-    /// The number of data disks, 1..=8.
+    /// The number of data disks in the first configuration, 1..=64.
     pub data_disks: u8,
+    /// The number of further disks. If there are any, configurations add and remove disks.
+    pub spare_disks: u8,
     /// The qdisk is on the LUN of the first data disk, whose reservation refuses slot writes of unregistered nodes.
     pub shares_lun: bool,
     /// Without a qdisk, the first view needs all nodes.
@@ -158,6 +162,7 @@ impl Options {
             heuristics: true,
             router: true,
             data_disks: 1,
+            spare_disks: 0,
             shares_lun: false,
             wait_for_all: false,
             timing: LAB_TIMING,
@@ -236,6 +241,7 @@ impl Options {
             {
                 false
             }
+            Fault::DiskDies | Fault::PowerCut => self.spare_disks > 0,
             Fault::NetworkDown => self.networks > 1,
             Fault::PartialPartition => self.nodes > 2,
             // If a clock may be set back, only the qdisk remembers the previous incarnations.
@@ -281,8 +287,24 @@ impl Options {
         }
         let mut rng = Rng::new(!seed ^ LOCKS_STREAM);
         options.faults.extend([Fault::Withdrawal, Fault::MountKilled].into_iter().filter(|_| rng.below(4) == 0));
+        let mut rng = Rng::new(seed ^ GROWTH_STREAM);
+        if options.applies && options.watchdog.is_none() && options.nodes <= 7 && rng.coin() {
+            options.add_spare_disks(rng.pick(&[1, 1, 2]));
+        }
         options.drop_impossible_faults();
         options
+    }
+
+    /// Lets data disks come and go, and agents restart.
+    pub(crate) fn add_spare_disks(&mut self, count: u8) {
+        if std::mem::replace(&mut self.spare_disks, count) == 0 {
+            let mut rng = Rng::new(!self.seed ^ GROWTH_STREAM);
+            let faults = [Fault::Leave, Fault::Leave, Fault::DiskDies, Fault::PowerCut];
+            self.faults.extend(faults.into_iter().filter(|_| rng.below(3) != 0));
+            self.applies = true;
+            // A disk may have to be removed and added again, and a node to be rebooted before that.
+            self.heal_within += 30 * S + 3 * self.longest_drain();
+        }
     }
 
     pub(crate) fn drop_impossible_faults(&mut self) {
@@ -376,7 +398,8 @@ impl Options {
             delay_max: drawn.delay_max.min(10 * MS),
             disk_latency_max: drawn.disk_latency_max.min(50 * MS),
             drift_ppm: drawn.drift_ppm,
-            lockspaces: drawn.lockspaces,
+            // With lockspaces and nothing to test, a long silence ends with a fence by design (S7).
+            lockspaces: if seed.is_multiple_of(6) { 0 } else { drawn.lockspaces },
             ..Options::calm(nodes, drawn.qdisk || forged)
         }
     }

@@ -29,10 +29,11 @@ impl fmt::Debug for Nuisance {
 }
 
 /// The features that `--without` removes.
-pub const NUISANCES: [Nuisance; 22] = [
+pub const NUISANCES: [Nuisance; 23] = [
     Nuisance { name: "services", remove: |options| options.services = 0 },
     Nuisance { name: "lockspaces", remove: |options| options.lockspaces = 0 },
-    Nuisance { name: "applies", remove: |options| options.applies = false },
+    Nuisance { name: "applies", remove: |options| (options.applies, options.spare_disks) = (false, 0) },
+    Nuisance { name: "spare-disks", remove: |options| options.spare_disks = 0 },
     Nuisance { name: "same-lun", remove: |options| options.shares_lun = false },
     Nuisance { name: "votes", remove: |options| (options.votes, options.qdisk_votes) = (Vec::new(), None) },
     Nuisance { name: "timing", remove: |options| options.timing = LAB_TIMING },
@@ -72,6 +73,8 @@ pub struct Overrides {
     pub nodes: Option<u8>,
     /// The number of data disks.
     pub disks: Option<u8>,
+    /// The number of disks that configurations add and remove.
+    pub spare_disks: Option<u8>,
     /// Inject only these faults.
     pub faults: Option<Vec<Fault>>,
     /// Put the qdisk on the LUN of the first data disk.
@@ -98,11 +101,12 @@ impl Overrides {
         let mut options = match self.accident {
             Some(accident) => Options::draw_for_accident(seed, accident),
             None if self.watchdog => Options::draw_fenced(seed, true),
+            None if self.spare_disks.is_some() => Options::draw_fenced(seed, false),
             None => Options::draw(seed),
         };
         options.seed = self.chance.unwrap_or(seed);
         options.only_safety = self.only_safety;
-        options.nodes = self.nodes.unwrap_or(options.nodes);
+        options.nodes = self.nodes.unwrap_or(self.spare_disks.map_or(options.nodes, |_| options.nodes.min(7)));
         options.data_disks = self.disks.unwrap_or(options.data_disks);
         options.lockspaces = self.lockspaces.unwrap_or(options.lockspaces);
         options.faults_for = self.seconds.map_or(options.faults_for, |seconds| seconds * S);
@@ -120,6 +124,9 @@ impl Overrides {
         }
         if options.personality.is_nvme() || options.watchdog.is_some() || options.nodes > 7 {
             options.paths = 1;
+        }
+        if let Some(count) = self.spare_disks.filter(|_| options.watchdog.is_none()) {
+            options.add_spare_disks(count);
         }
         options.applies |= self.applies;
         if self.services {
@@ -175,6 +182,9 @@ impl fmt::Display for Overrides {
         }
         if let Some(disks) = self.disks {
             write!(f, " --disks {disks}")?;
+        }
+        if let Some(count) = self.spare_disks {
+            write!(f, " --spare-disks {count}")?;
         }
         if let Some(lockspaces) = self.lockspaces {
             write!(f, " --lockspaces {lockspaces}")?;

@@ -88,6 +88,8 @@ pub struct Counters {
     pub agent_starts: u64,
     /// Nodes that left.
     pub left: u64,
+    /// Nodes that left, and whose agent started again in the same boot.
+    pub rejoined: u64,
     /// Nodes that exited without the others' consent to their departure.
     pub left_without_consent: u64,
     /// Machines restored from a snapshot.
@@ -126,6 +128,8 @@ pub struct Counters {
     pub configs_agreed: u64,
     /// How often a node changed to a new configuration.
     pub configs_taken: u64,
+    /// How often a data disk got each role on a node.
+    pub disk_roles: BTreeMap<String, u64>,
     /// Accidents that must reset nobody.
     pub accidents: u64,
     /// Injected faults.
@@ -165,6 +169,7 @@ impl Counters {
             (&mut self.boots, other.boots),
             (&mut self.agent_starts, other.agent_starts),
             (&mut self.left, other.left),
+            (&mut self.rejoined, other.rejoined),
             (&mut self.left_without_consent, other.left_without_consent),
             (&mut self.restores, other.restores),
             (&mut self.pauses_between_actions, other.pauses_between_actions),
@@ -190,6 +195,7 @@ impl Counters {
         self.mishaps.iter_mut().zip(other.mishaps).for_each(|(sum, part)| *sum += part);
         add_all(&mut self.faults, &other.faults);
         add_all(&mut self.splits, &other.splits);
+        add_all(&mut self.disk_roles, &other.disk_roles);
         add_all(&mut self.services, &other.services);
         add_all(&mut self.inputs, &other.inputs);
         add_all(&mut self.lost_answers, &other.lost_answers);
@@ -240,6 +246,7 @@ impl Counters {
         faults.push(("pauses between actions".to_string(), self.pauses_between_actions));
         faults.push(("agents restarted".to_string(), self.agent_starts));
         faults.push(("left".to_string(), self.left));
+        faults.push(("restarted after a leave".to_string(), self.rejoined));
         faults.push(("left without consent".to_string(), self.left_without_consent));
         faults.push(("snapshots restored".to_string(), self.restores));
         let mishaps = Mishap::ALL.iter().map(|what| (format!("{what:?}"), self.mishaps[*what as usize])).collect();
@@ -268,6 +275,7 @@ impl Counters {
             ("writes", pairs(&[("taken", self.writes_taken), ("refused", self.writes_refused)])),
             ("lockspaces", pairs(&[("started", self.lockspace_starts)])),
             ("configurations", pairs(&[("agreed", self.configs_agreed), ("taken", self.configs_taken)])),
+            ("data disks", named(&self.disk_roles)),
             ("services", named(&self.services)),
             ("resets", named(&self.self_fences)),
             ("inputs", named(&self.inputs)),

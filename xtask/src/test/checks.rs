@@ -17,7 +17,8 @@ const POLICY_SEEDS: &str = "100";
 /// Each commit plays one of this many shares of the core's mutants. `--full` plays them all.
 const MUTANT_SHARES: u64 = 3;
 /// Models of some seconds; `cargo xtask model` explores them all, and brings the counterexamples back.
-const MODELS: [&str; 11] = [
+const MODELS: [&str; 12] = [
+    "growth: 2",
     "2 + q, 1 crash",
     "3 of votes 2 1 1",
     "2 + q, two data disks",

@@ -91,6 +91,16 @@ impl Coverage {
         let names = cluster.data.iter().map(|disk| disk.device.as_str().into()).collect();
         Coverage::with(&cluster.name, DataDisks(cluster.fencing.watchdog.is_none().then_some(names)))
     }
+
+    /// Takes the names of other data disks, and has all file systems checked against them.
+    pub fn cover(&mut self, names: Vec<String>) {
+        self.devices.0.iter_mut().for_each(|known| known.clone_from(&names));
+        for (.., verdict) in &mut self.verdicts {
+            if let Verdict::Admitted { layout, .. } = verdict {
+                *layout = 0;
+            }
+        }
+    }
 }
 
 impl<D: Devices> Coverage<D> {

@@ -89,7 +89,7 @@ fn name() -> LockspaceName {
 
 fn shared() -> Shared {
     let addresses = Mutex::new([None; NODES_MAX]);
-    Shared { state: Mutex::default(), closed: AtomicBool::new(false), addresses }
+    Shared { state: Mutex::default(), closed: AtomicBool::new(false), addresses, data_disks: Mutex::default() }
 }
 
 fn scan(shared: &Shared, kernel: &mut FakeKernel, now_ms: u64, entering: &[LockspaceName]) {

@@ -16,7 +16,7 @@ use crate::cli::config::load_and_warn;
 use crate::config::Cluster;
 use crate::disk::layout::RECORD_BYTES;
 use crate::disk::record::{self, first_record};
-use crate::disk::signature::{PROBE_BYTES, at_end, at_start};
+use crate::disk::signature::PROBE_BYTES;
 use crate::disk::{Header, Signature, SlotRead, Unit, header};
 use crate::drv::disk::block::{Access, AlignedBuf, BlockError, BlockFile};
 use crate::drv::disk::scan;
@@ -253,7 +253,7 @@ struct Contents {
 
 impl Contents {
     fn read(file: &BlockFile) -> Result<Contents, BlockError> {
-        let ((mut found, in_tail), area) = (signatures(file)?, Area::read_ours(file)?);
+        let ((mut found, in_tail), area) = (scan::signatures(file)?, Area::read_ours(file)?);
         if area.is_ours() && !found.contains(&Signature::Quorate) {
             // The header was wiped, but the promises in the slots may still be needed.
             found.push(Signature::Quorate);
@@ -265,20 +265,6 @@ impl Contents {
     fn is_unknown(&self) -> bool {
         self.found.is_empty() && self.area.records.iter().any(|&byte| byte != 0)
     }
-}
-
-/// The signatures found on the disk, and whether any is at its end.
-fn signatures(file: &BlockFile) -> Result<(Vec<Signature>, bool), BlockError> {
-    let mut probe = AlignedBuf::zeroed(PROBE_BYTES);
-    // The disk is large enough, since `unit()` succeeded.
-    file.read_at(&mut probe, 0)?;
-    let mut found = at_start(&probe).to_vec();
-    let sector = u64::from(file.sector_bytes());
-    let end = file.disk_bytes() / sector * sector;
-    file.read_at(&mut probe, end - PROBE_BYTES as u64)?;
-    let in_tail = at_end(&probe, end);
-    found.extend(in_tail.filter(|signature| !found.contains(signature)));
-    Ok((found, in_tail.is_some()))
 }
 
 /// The nodes that write to the disk while it is watched.

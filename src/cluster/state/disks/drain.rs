@@ -9,7 +9,7 @@
 
 use super::{DataDisk, Disks};
 use crate::base::limits::DATA_DISKS_MAX;
-use crate::base::{Incarnation, Incarnations, NodeId, View};
+use crate::base::{DiskSet, Incarnation, Incarnations, NodeId, View};
 use crate::cluster::cx::Cx;
 use crate::cluster::step::Step;
 use crate::cluster::trace::{DrainWait, Trace};
@@ -71,6 +71,12 @@ impl Drain {
     }
 }
 
+/// The length of the wait on this disk. `unanswered`: it replaces the answer to an abort.
+pub(super) fn length_ms(cx: &Cx, disk: &DataDisk, unanswered: bool) -> u64 {
+    let abort_ms = if unanswered { disk.slow_abort().map_or(ABORT_MS, |slow| slow.within_ms) } else { 0 };
+    disk.drain_ms(cx).max(abort_ms).into()
+}
+
 impl Disks {
     /// Notes a member that the next view evicts, or that has rebooted. `is_clean`: it has left with all its writes
     /// answered.
@@ -100,7 +106,7 @@ impl Disks {
     /// Notes each listed key of a non-member as a writer. Starts the wait of a disk anew whenever its latest reads show
     /// that a node outside the view can write there.
     pub fn note_writable_disks(&mut self, cx: &Cx, view: &View) {
-        for disk in &self.all {
+        for disk in self.all.disks.iter().filter(|disk| disk.is_active()) {
             let mut is_open = disk.reservation().is_none();
             for (node, incarnation) in disk.owners(cx.settings.cluster) {
                 if view.has_member(node, incarnation) || self.drain.left.of(node) == incarnation {
@@ -116,13 +122,14 @@ impl Disks {
         }
     }
 
-    /// Starts the timers that do not run yet. `fenced` has a bit for each disk on which the latest reads prove that
-    /// only members can write.
-    pub fn begin_drain(&mut self, cx: &Cx, fenced: u8, step: &mut Step<'_>) {
-        for index in (0..self.len()).filter(|index| fenced & 1 << index != 0) {
+    /// Starts the timers that do not run yet. `fenced` has each disk on which the latest reads prove that only members
+    /// can write.
+    pub fn begin_drain(&mut self, cx: &Cx, fenced: DiskSet, step: &mut Step<'_>) {
+        for index in fenced.iter() {
             if self.drain.since_ms[index].is_none() {
                 self.drain.since_ms[index] = Some(cx.now_ms);
-                if let Some(wait) = self.drain_wait(cx).filter(|_| index + 1 == self.len()) {
+                let is_last = self.iter().all(|disk| self.drain.since_ms[usize::from(disk.index())].is_some());
+                if let Some(wait) = self.drain_wait(cx).filter(|_| is_last) {
                     step.trace(Trace::Draining(wait));
                 }
             }
@@ -132,6 +139,7 @@ impl Disks {
     /// A stall of `ms` does not count as drain time, since a clock that has jumped looks the same.
     pub fn discount_stall(&mut self, ms: u64) {
         self.drain.since_ms.iter_mut().flatten().for_each(|since_ms| *since_ms += ms);
+        self.changes.discount_stall(ms);
     }
 
     /// When the wait of a disk ends, and whether it replaces the missing answer to an abort. `None` if no wait is due,
@@ -139,8 +147,7 @@ impl Disks {
     fn drain_end_of(&self, cx: &Cx, disk: &DataDisk) -> Option<(u64, bool)> {
         let since_ms = self.drain.since_ms[usize::from(disk.index())].filter(|_| self.drain.due)?;
         let unanswered = disk.abort_ends_writes() && !self.drain.aborts_have_ended(disk);
-        let abort_ms = if unanswered { disk.slow_abort().map_or(ABORT_MS, |slow| slow.within_ms) } else { 0 };
-        Some((since_ms + u64::from(disk.drain_ms(cx).max(abort_ms)), unanswered))
+        Some((since_ms + length_ms(cx, disk, unanswered), unanswered))
     }
 
     /// The longest wait that is not over. The disks drain at the same time.

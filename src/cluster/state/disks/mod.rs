@@ -1,20 +1,26 @@
 //! The data disks: their keys and reservations as last read, this node's registrations, and the writes of fenced nodes
 //! that may still land.
 //!
-//! `disk` has one of them, with its commands and answers. `drain` has the timers for queued writes.
+//! `disk` has one of them, with its commands and answers. `drain` has the timers for queued writes, and `changes`
+//! adds and removes disks. Unless a method says otherwise, it concerns the active disks only.
 
+mod changes;
 mod disk;
 mod drain;
 
 pub use disk::{Consequence, DataDisk, DiskContext, Permit, Registration};
 
+use core::ops::{Index, IndexMut};
+
 use heapless::Vec;
 
+use self::changes::Changes;
 use self::drain::Drain;
 use crate::base::limits::DATA_DISKS_MAX;
-use crate::base::{Incarnation, NodeId, View};
+use crate::base::{DiskSet, Incarnation, NodeId, View};
 use crate::cluster::cx::Cx;
 use crate::cluster::event::Op;
+use crate::cluster::status::DiskRole;
 use crate::cluster::step::Step;
 use crate::cluster::trace::Trace;
 use crate::scsi::PrOutcome;
@@ -22,26 +28,99 @@ use crate::scsi::PrOutcome;
 /// Index of the data disk whose LUN may have the quorum disk as well.
 pub const SHARED_DISK: usize = 0;
 
-/// All data disks with reservations. It dereferences to them, for reading.
+/// All data disks with reservations.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Disks {
-    all: Vec<DataDisk, DATA_DISKS_MAX>,
+    all: Table,
     drain: Drain,
+    changes: Changes,
 }
 
-impl core::ops::Deref for Disks {
-    type Target = [DataDisk];
+/// Disks in the order of their indices, by which they are looked up. Most clusters have few, and each step visits all.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+struct Table {
+    indices: DiskSet,
+    disks: Vec<DataDisk, DATA_DISKS_MAX>,
+}
 
-    fn deref(&self) -> &[DataDisk] {
-        &self.all
+impl Table {
+    fn position(&self, index: usize) -> usize {
+        (self.indices.0 & !(u64::MAX << index)).count_ones() as usize
+    }
+
+    fn insert(&mut self, disk: DataDisk) {
+        let index = disk.index().into();
+        assert!(!self.indices.contains(index) && self.disks.insert(self.position(index), disk).is_ok(), "one at each");
+        self.indices.set(index, true);
+    }
+
+    fn remove(&mut self, index: usize) {
+        self.disks.retain(|disk| usize::from(disk.index()) != index);
+        self.indices.set(index, false);
+    }
+
+    fn iter_mut(&mut self) -> impl Iterator<Item = &mut DataDisk> {
+        self.disks.iter_mut()
+    }
+}
+
+impl Index<usize> for Table {
+    type Output = DataDisk;
+
+    fn index(&self, index: usize) -> &DataDisk {
+        assert!(self.indices.contains(index), "there is such a disk");
+        &self.disks[self.position(index)]
+    }
+}
+
+impl IndexMut<usize> for Table {
+    fn index_mut(&mut self, index: usize) -> &mut DataDisk {
+        assert!(self.indices.contains(index), "there is such a disk");
+        let position = self.position(index);
+        &mut self.disks[position]
+    }
+}
+
+/// The disk with this index, in any role.
+impl Index<usize> for Disks {
+    type Output = DataDisk;
+
+    fn index(&self, index: usize) -> &DataDisk {
+        &self.all[index]
     }
 }
 
 impl Disks {
-    /// No command was sent yet.
+    /// No command was sent yet. All disks are active until a view says otherwise.
     pub fn new(cx: &Cx) -> Disks {
-        let all = (0..cx.settings.data_disks).map(|index| DataDisk::new(index, cx.now_ms)).collect();
-        Disks { all, drain: Drain::DONE }
+        let mut disks = Disks { all: Table::default(), drain: Drain::DONE, changes: Changes::default() };
+        for index in cx.settings.data_disks.indices().iter() {
+            disks.all.insert(DataDisk::new(index as u8, cx.settings.data_disks.0[index], DiskRole::Active, cx.now_ms));
+        }
+        disks
+    }
+
+    /// The active disks, in the order of their indices.
+    pub fn iter(&self) -> impl Iterator<Item = &DataDisk> + Clone {
+        self.in_role(DiskRole::Active)
+    }
+
+    pub fn in_role(&self, role: DiskRole) -> impl Iterator<Item = &DataDisk> + Clone {
+        self.in_any_role().iter().filter(move |disk| disk.role() == role)
+    }
+
+    pub fn in_any_role(&self) -> &[DataDisk] {
+        &self.all.disks
+    }
+
+    /// The indices of the disks in any role.
+    pub fn indices(&self) -> DiskSet {
+        self.all.indices
+    }
+
+    /// The indices of the disks in any role that pass this test.
+    pub fn those(&self, test: impl Fn(&DataDisk) -> bool) -> DiskSet {
+        self.in_any_role().iter().filter(|disk| test(disk)).map(|disk| disk.index().into()).collect()
     }
 
     /// Do all disks answer, and may they be used?
@@ -69,9 +148,9 @@ impl Disks {
         self.iter().flat_map(|disk| disk.owners(cx.settings.cluster))
     }
 
-    /// The disks that have lost all keys, one bit each.
-    pub fn lost(&self) -> u8 {
-        self.iter().filter(|disk| disk.keys_are_cleared()).fold(0, |bits, disk| bits | 1 << disk.index())
+    /// The disks that have lost all keys.
+    pub fn cleared(&self) -> DiskSet {
+        self.those(|disk| disk.is_active() && disk.keys_are_cleared())
     }
 
     /// A disk whose reservation is held by a key of an earlier incarnation. Another node has to remove that key.
@@ -94,7 +173,7 @@ impl Disks {
         step: &mut Step<'_>,
     ) -> Consequence {
         let consequence = self.all[index].answered(op, outcome, context, step);
-        if context.warm && self.are_registered() && self[index].showed_no_reservation(op) {
+        if context.warm && self.are_registered() && self[index].is_active() && self[index].showed_no_reservation(op) {
             self.drain.note_keyless_writes();
         }
         consequence
@@ -141,9 +220,10 @@ impl Disks {
 
     /// Takes the orders to register again that `view` gives this node, and that `before` did not.
     pub fn take_orders(&mut self, cx: &Cx, before: Option<&View>, view: &View, step: &mut Step<'_>) {
-        for (index, disk) in self.all.iter_mut().enumerate() {
+        for disk in self.all.iter_mut().filter(|disk| disk.is_active()) {
+            let index = disk.index().into();
             let was_named =
-                before.is_some_and(|old| old.reregister.contains(cx.me()) && old.cleared_disks & 1 << index != 0);
+                before.is_some_and(|old| old.reregister.contains(cx.me()) && old.cleared_disks.contains(index));
             if view.reregisters(cx.me(), index) && !was_named && disk.order_registration(step.counters.op) {
                 step.trace(Trace::OrderedToRegister { disk: disk.index() });
             }
@@ -153,8 +233,8 @@ impl Disks {
     /// Notes the victims that were ordered to register again, and whose keys a read after `keys_after` has shown. That
     /// is a fact and not a check, so it outlives stalls, lost answers and further views.
     pub fn note_ordered_keys(&mut self, cx: &Cx, view: &View, keys_after: impl Fn(usize) -> Op) {
-        for (index, disk) in self.all.iter_mut().enumerate() {
-            if disk.was_read_after(keys_after(index)) {
+        for disk in self.all.iter_mut() {
+            if disk.was_read_after(keys_after(disk.index().into())) {
                 let ordered = view.victims.intersection(view.reregister).iter();
                 disk.note_ordered_keys(ordered.filter(|node| disk.lists(cx.key_in(view, *node))).collect());
             }

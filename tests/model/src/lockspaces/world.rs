@@ -13,7 +13,8 @@ use std::rc::Rc;
 
 use quorate::base::view::Incarnations;
 use quorate::base::{
-    Change, Incarnation, LockspaceCommand, LockspaceError, LockspaceName, NodeId, NodeSet, Roster, Term, View, ViewId,
+    Change, DiskChanges, DiskSet, Incarnation, LockspaceCommand, LockspaceError, LockspaceName, NodeId, NodeSet,
+    Roster, Term, View, ViewId,
 };
 use quorate::cluster::lockspaces::{KernelCommand, LocalLockspaces, LockspaceCoordinator, NodeState, Orders};
 use quorate::wire::{LockspaceOrder, LockspacesPage};
@@ -257,7 +258,8 @@ impl World {
             members: members.iter().map(|node| id(*node)).collect(),
             victims: NodeSet::EMPTY,
             reregister: NodeSet::EMPTY,
-            cleared_disks: 0,
+            cleared_disks: DiskSet::EMPTY,
+            disks: DiskChanges::NONE,
             forgotten: NodeSet::EMPTY,
             incarnations,
             holds_qdisk: true,

@@ -36,7 +36,7 @@ impl Checker {
             // read of the qdisk.
             SelfFence::Excluded(id) => self.evicted(who, false) && self.shown.get(&(who, id)) != Some(&now),
             SelfFence::KeyGone { disk } => {
-                let state = entry.registers[usize::from(disk)];
+                let state = entry.register(disk);
                 // A target that lost every registration is not a fence: no node may reset for that alone.
                 // It may give up later, and cannot know of a key that has come back since its last read.
                 let is_gone = state.empty_since.map_or(!key_there(disk), |since| since < now);
@@ -44,7 +44,7 @@ impl Checker {
             }
             SelfFence::NexusLost { disk } => !key_ours(disk),
             SelfFence::RegisterUnknown { disk } => {
-                let state = entry.registers[usize::from(disk)];
+                let state = entry.register(disk);
                 state.unknown || state.in_flight
             }
             // The node's slot shows this incarnation or a later one: after the wall clock was set back, the node chose

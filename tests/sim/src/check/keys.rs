@@ -1,6 +1,5 @@
 //! I3, I5 and I6: keys on the data disks, the proof before an activation, and the opening of the gate.
 
-use quorate::base::limits::DATA_DISKS_MAX;
 use quorate::base::{Incarnation, NodeId, PrKey, View, ViewId};
 use quorate::disk::{NodeFlags, SlotRead};
 use quorate::scsi::{Held, TYPE_WERO};
@@ -42,7 +41,13 @@ impl Checker {
     }
 
     fn register_state(&mut self, who: IncarnationId, disk: u8) -> &mut RegisterState {
-        &mut self.incarnations.entry(who).or_default().registers[usize::from(disk)]
+        self.incarnations.entry(who).or_default().registers.entry(disk).or_default()
+    }
+
+    /// A disk is added on this node. It may register once, whatever it did when the disk was configured before.
+    pub fn disk_added(&mut self, who: IncarnationId, disk: u8) {
+        let state = self.register_state(who, disk);
+        (state.lost, state.preempted, state.from_outside) = (state.lost.max(state.sent), false, false);
     }
 
     /// An incarnation sends a REGISTER.
@@ -133,7 +138,7 @@ impl Checker {
         state.in_flight = false;
         state.unknown |= unknown;
         if done {
-            (state.sent, state.done) = (state.sent - 1, false);
+            (state.sent, state.done) = (state.sent.saturating_sub(1), false);
         }
     }
 
@@ -141,13 +146,16 @@ impl Checker {
     /// target has shown it while this ordered REGISTER was on its way, so the fence took that for its arrival.
     pub fn register_landed(&mut self, now: Micros, disk: u8, key: PrKey) -> bool {
         let Some(who) = self.owner(key) else { return false };
-        let ordered = self.was_ordered(who, disk);
+        let (ordered, is_active) = (self.was_ordered(who, disk), self.fenced_disks().contains(disk.into()));
         let state = self.register_state(who, disk);
         if std::mem::take(&mut state.came_back_unseen) && state.preempted && ordered {
             state.preempted = false;
             return true;
         }
-        if state.preempted {
+        // A disk that is not active guards nothing yet. It must not become active before such a key has gone.
+        if !is_active {
+            state.preempted = false;
+        } else if state.preempted {
             self.fail("I5", now, format!("key {key} is back on disk {disk} after it was preempted"));
         }
         false
@@ -157,7 +165,7 @@ impl Checker {
     fn was_ordered(&self, who: IncarnationId, disk: u8) -> bool {
         self.views.values().any(|known| {
             let view = &known.view;
-            view.reregister.contains(who.0) && view.has_member(who.0, who.1) && view.cleared_disks & 1 << disk != 0
+            view.reregister.contains(who.0) && view.has_member(who.0, who.1) && view.cleared_disks.contains(disk.into())
         })
     }
 
@@ -165,7 +173,7 @@ impl Checker {
     /// cannot tell such a PREEMPT from a loss.
     pub fn registrations_lost(&mut self, disk: u8) {
         for who in self.incarnations.values_mut() {
-            let state = &mut who.registers[usize::from(disk)];
+            let state = who.registers.entry(disk).or_default();
             state.lost += 1;
             state.preempted &= !state.from_outside;
             state.from_outside = false;
@@ -201,7 +209,7 @@ impl Checker {
     /// cannot tell that from the loss.
     pub(super) fn ordered_again(&mut self, view: &View) {
         for node in view.reregister.intersection(view.members).iter() {
-            for disk in (0..DATA_DISKS_MAX as u8).filter(|disk| view.cleared_disks & 1 << disk != 0) {
+            for disk in view.cleared_disks.iter().map(|disk| disk as u8) {
                 let state = self.register_state((node, view.incarnations.of(node)), disk);
                 if state.from_outside {
                     (state.preempted, state.from_outside) = (false, false);
@@ -259,8 +267,9 @@ impl Checker {
         }
     }
 
-    /// An incarnation reads the keys of a disk. If its own key was preempted, it must reset.
-    pub fn keys_shown(&mut self, now: Micros, who: IncarnationId, disk: u8, keys: &[PrKey]) {
+    /// An incarnation reads the keys of a disk. If its own key was preempted, and the disk is active for it, it must
+    /// reset.
+    pub fn keys_shown(&mut self, now: Micros, who: IncarnationId, disk: u8, is_active: bool, keys: &[PrKey]) {
         let own = PrKey::new(self.settings.cluster, who.0, who.1);
         // A member that was ordered to register again expects its key to be missing.
         let ordered = self.was_ordered(who, disk);
@@ -268,13 +277,14 @@ impl Checker {
         let state = self.register_state(who, disk);
         state.came_back_unseen &= !keys.contains(&own);
         state.empty_since = if keys.is_empty() { state.empty_since.or(Some(now)) } else { None };
-        state.seen_fenced |= state.done && state.preempted && !ordered && !keys.is_empty() && !keys.contains(&own);
+        let is_gone = !keys.is_empty() && !keys.contains(&own);
+        state.seen_fenced |= is_active && state.done && state.preempted && !ordered && is_gone;
     }
 
     /// An incarnation continues after the events shown to it so far.
     pub fn continues(&mut self, now: Micros, who: IncarnationId) {
         let Some(entry) = self.incarnations.get(&who) else { return };
-        if entry.registers.iter().any(|state| state.seen_fenced) {
+        if entry.registers.values().any(|state| state.seen_fenced) {
             self.fail("I5", now, format!("node {} has seen that its key was preempted, and continues", who.0));
         } else if entry.abandoned {
             self.fail("LOCKS", now, format!("node {} continues with a dirty journal that nobody replays", who.0));
@@ -293,7 +303,7 @@ impl Checker {
 
     /// I3, judged by what the coordinator itself last read.
     pub(super) fn check_proof(&mut self, now: Micros, coordinator: IncarnationId, view: &View) {
-        for disk in 0..self.settings.data_disks {
+        for disk in self.disks_of(view).iter().map(|disk| disk as u8) {
             if let Err(text) = self.proof_of(coordinator, view, disk) {
                 self.fail("I3", now, format!("view {} is active, but on disk {disk} {text}", view.id));
             }
@@ -339,10 +349,10 @@ impl Checker {
 
     /// I6: the gate of a node opens.
     pub fn gate_opened(&mut self, now: Micros, who: IncarnationId, id: ViewId) {
-        let disks = usize::from(self.settings.data_disks);
+        let disks = self.views.get(&id).map(|known| self.disks_of(&known.view)).unwrap_or_default();
         let entry = self.incarnations.entry(who).or_default();
         let again = entry.gate.is_some();
-        let registered = entry.registers[..disks].iter().all(|state| state.done);
+        let registered = disks.iter().all(|disk| entry.register(disk as u8).done);
         entry.gate = Some((now, id));
         let (node, incarnation): (NodeId, Incarnation) = who;
         let active = self.views.get(&id).is_some_and(|known| known.active.is_some());

@@ -9,6 +9,7 @@
 //! | `lineage` | I1: what a view inherits from the one it is based on |
 //! | `keys` | I3, I5, I6: registrations, preemptions and proofs |
 //! | `writes` | I4: writes that the data disks accept |
+//! | `disks` | DISKS: the disks that a machine uses, while some come or go |
 //! | `watchdogs` | I3, I4, I8 where watchdogs fence: who may write, who was reset |
 //! | `locks` | LOCKS: what kernels are told about lockspaces |
 //! | `wishes` | V6: the requests that bind a node; the other checkers of services are in `world::services` |
@@ -16,7 +17,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::base::limits::DATA_DISKS_MAX;
 use quorate::base::{Incarnation, NodeId, PrKey, Term, ViewId};
 use quorate::cluster::Settings;
 use quorate::scsi::Held;
@@ -24,6 +24,7 @@ use quorate::scsi::Held;
 use crate::queue::Micros;
 
 mod deaths;
+mod disks;
 mod frames;
 mod keys;
 mod lineage;
@@ -83,7 +84,13 @@ pub struct IncarnationRecord {
     /// The sequence number of each node's slot, as last read by this node.
     pub slots_shown: Vec<Option<u64>>,
     /// The registration on each disk.
-    pub registers: [RegisterState; DATA_DISKS_MAX],
+    pub registers: BTreeMap<u8, RegisterState>,
+}
+
+impl IncarnationRecord {
+    fn register(&self, disk: u8) -> RegisterState {
+        self.registers.get(&disk).copied().unwrap_or_default()
+    }
 }
 
 /// A coordinator's last reads of a data disk.
@@ -116,6 +123,8 @@ pub struct Checker {
     pub(crate) configs: BTreeMap<(u32, u32), Settings>,
     pub(crate) incarnations: BTreeMap<IncarnationId, IncarnationRecord>,
     pub(crate) views: BTreeMap<ViewId, Known>,
+    /// The newest committed view.
+    latest: Option<ViewId>,
     pub(crate) active: Vec<(Micros, ViewId)>,
     pub(crate) proofs: BTreeMap<(IncarnationId, u8), Proof>,
     pub(crate) reported_committed: BTreeMap<IncarnationId, ViewId>,
@@ -154,6 +163,7 @@ impl Checker {
             configs: BTreeMap::new(),
             incarnations: BTreeMap::new(),
             views: BTreeMap::new(),
+            latest: None,
             active: Vec::new(),
             proofs: BTreeMap::new(),
             reported_committed: BTreeMap::new(),
@@ -178,7 +188,7 @@ impl Checker {
         let entry =
             self.incarnations.entry(who).or_insert_with(|| IncarnationRecord { boot, ..IncarnationRecord::default() });
         if entry.boot != boot {
-            let counted = entry.gate.is_some() || entry.registers.iter().any(|state| state.sent > 0);
+            let counted = entry.gate.is_some() || entry.registers.values().any(|state| state.sent > 0);
             // Where the qdisk remembers the number, a clock that was set back does not excuse its reuse.
             let reused = (counted && (!clock_back || on_slot)) || entry.reused;
             *entry = IncarnationRecord { boot, reused, second_writer: true, ..IncarnationRecord::default() };

@@ -186,6 +186,9 @@ impl Checker {
             self.qdisk_adopted(view.qdisk_uuid);
         }
         self.views.get_mut(&view.id).expect("just seen").committed = Some(now);
+        if self.latest.is_none_or(|latest| self.views[&view.id].is_after(&self.views[&latest])) {
+            self.latest = Some(view.id);
+        }
         self.ordered_again(view);
     }
 

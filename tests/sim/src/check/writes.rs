@@ -22,6 +22,10 @@ impl Checker {
         if self.settings.fencing.watchdog.is_some() {
             self.check_running_machine(now, disk, write);
         }
+        // Nobody is fenced on a disk that was given up: see `write_issued`.
+        if self.dropped_by(disk).is_some() {
+            return;
+        }
         let (node, incarnation) = write.who;
         for position in (0..self.active.len()).rev() {
             let (active, id) = self.active[position];

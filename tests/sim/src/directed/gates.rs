@@ -154,7 +154,7 @@ pub(super) fn i5_joiner_that_may_be_evicted_does_not_register() {
 fn register_again(world: &mut World, id: NodeId, earlier: PrKey) {
     let (state, renewed) = (world.target_state(0), world.counters.registrations_renewed);
     world.register_earlier_session(id, 0, earlier);
-    reach(world, "the earlier key was read", |world| world.status_of(id).unwrap().disks[0].keys.contains(&earlier));
+    reach(world, "the earlier key was read", |world| world.status_of(id).unwrap().keys.contains(&(0, earlier)));
     world.restore_target(0, state);
     reach(world, "the node has unregistered", |world| world.counters.registrations_renewed > renewed);
     world.run_to(world.now() + 100 * MS);

@@ -239,7 +239,7 @@ pub(super) fn locks_report_without_room_is_awaited_again() {
 /// The limits themselves, which random worlds stay far below.
 pub(super) fn locks_most_lockspaces_and_disks_recover() {
     let (lockspaces, data_disks) = (LOCKSPACES_MAX as u8, DATA_DISKS_MAX as u8);
-    let mut world = World::new(Options { lockspaces, data_disks, target_persists: false, ..Options::calm(3, true) });
+    let mut world = booting(Options { lockspaces, data_disks, target_persists: false, ..Options::calm(3, true) }, &[]);
     world.heal();
     reach(&mut world, "all share every lockspace", World::all_locked);
     let (last, key) = (DATA_DISKS_MAX - 1, world.key_of(node(2)));

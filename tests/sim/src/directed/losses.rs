@@ -19,7 +19,7 @@ fn on_forgetful_targets(nodes: u8, disks: u8, qdisk: bool) -> (World, Vec<NodeId
 
 /// Whether the node knows a view that tells it to register again on this data disk.
 fn is_ordered(world: &World, node: NodeId, disk: u8) -> bool {
-    led_by(world, node).is_some_and(|view| view.reregister.contains(node) && view.cleared_disks & 1 << disk != 0)
+    led_by(world, node).is_some_and(|view| view.reregister.contains(node) && view.cleared_disks.contains(disk.into()))
 }
 
 /// Whether this incarnation is registered on every data disk, as far as the node knows.
@@ -101,7 +101,7 @@ pub(super) fn f21_key_lost_again_is_not_reported() {
     reach(&mut world, "the member registered", |world| is_registered(world, member));
     world.reset_target(0);
     reach(&mut world, "the member sees that its key is gone", |world| {
-        world.status_of(member).is_some_and(|status| status.disks[0].keys.is_empty())
+        world.status_of(member).is_some_and(|status| status.disks[0].key_count == 0)
     });
     let under = led_by(&world, member).unwrap().id;
     world.pause_before(
@@ -403,7 +403,7 @@ pub(super) fn f3_keys_that_are_restored_reset_no_node() {
     world.hold(leader, |_| true);
     world.reset_target(0);
     reach(&mut world, "the member has read no key", |world| {
-        world.status_of(others[0]).is_some_and(|status| status.disks[0].keys.is_empty())
+        world.status_of(others[0]).is_some_and(|status| status.disks[0].key_count == 0)
     });
     world.restore_target(0, state);
     world.release_held(leader);

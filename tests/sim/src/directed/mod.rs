@@ -16,6 +16,7 @@ mod detector;
 mod drain;
 mod frames;
 mod gates;
+mod growth;
 mod lockspaces;
 mod losses;
 mod luns;
@@ -42,6 +43,7 @@ use detector::*;
 use drain::*;
 use frames::*;
 use gates::*;
+use growth::*;
 use lockspaces::*;
 use losses::*;
 use luns::*;
@@ -462,6 +464,28 @@ macro_rules! each_directed_scenario {
             p7_network_may_return_after_an_announced_pause,
             p8_view_changes_wait_for_an_announced_pause,
             p9_cancelled_announcement_is_repeated,
+            g1_disk_comes_fences_goes_and_comes_again,
+            g1_pending_disk_holds_up_nothing,
+            g1_register_of_an_evicted_member_is_awaited,
+            g1_disk_must_be_shown_to_be_another_lun,
+            g1_disk_of_another_cluster_is_only_read,
+            g1_disk_is_drained_before_its_use,
+            g1_all_members_and_nobody_else_can_write,
+            g1_evicted_key_is_removed_before_the_use,
+            g1_register_without_a_result_is_never_repeated,
+            g2_disk_stays_while_a_member_uses_it,
+            g2_keys_go_from_all_paths,
+            g2_an_active_disk_has_to_stay,
+            g2_reservation_outlasts_a_fenced_machine,
+            g2_withdrawn_disk_renews_no_lease,
+            g3_dead_disk_is_given_up_and_added_again,
+            g3_dead_disk_is_given_up_at_a_cold_start,
+            g3_all_members_cut_the_disk_off,
+            g3_some_disks_cannot_be_given_up,
+            g4_disks_are_fenced_at_the_same_time,
+            g4_fence_goes_on_when_the_qdisk_answers,
+            g5_all_nodes_restart_in_turn_without_a_wait,
+            g5_disk_fault_or_watchdog_needs_a_reboot,
         }
     };
 }

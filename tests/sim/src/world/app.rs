@@ -1,7 +1,7 @@
 //! Applications. On every node whose gate has opened they write to the data disks, whatever the agent does.
 
 use quorate::base::{NodeId, Phase, ViewId};
-use quorate::cluster::status::Stage;
+use quorate::cluster::status::{DiskRole, Stage};
 use quorate::disk::NodeFlags;
 
 use super::machine::{Machine, Power};
@@ -79,6 +79,7 @@ impl World {
         let Some((view, Phase::Active)) = status.view else { return false };
         let mut owners = target.keys().filter(|key| returned.contains(key)).filter_map(|key| key.owner(CLUSTER));
         status.flags.contains(NodeFlags::REGISTERED | NodeFlags::DATA_OK)
+            && self.disks_in_role(status.node, DiskRole::Active).contains(disk)
             && owners.any(|(owner, incarnation)| view.evicts(owner, incarnation))
     }
 
@@ -94,7 +95,13 @@ impl World {
         };
         for under in [under, None] {
             let disk = self.rng.below(self.disks.len() as u64) as usize;
-            self.issue_write(node, disk, Write { who, issued: self.now, under }, None);
+            let write = Write { who, issued: self.now, under: under.filter(|_| self.has_assembled(node, disk)) };
+            if self.options.spare_disks > 0 && self.has_assembled(node, disk) {
+                self.checker.write_issued(self.now, disk as u8, &write);
+            }
+            if self.uses_disk(node, disk) {
+                self.issue_write(node, disk, write, None);
+            }
         }
         for resource in self.writing_resources(node) {
             self.issue_write(
@@ -131,6 +138,16 @@ impl World {
     /// Whether a stop of this resource has writes to wait for.
     pub(super) fn has_writes_of(&self, node: usize, resource: Resource) -> bool {
         self.writes.values().any(|flight| flight.is_awaited_by(node) && flight.resource == Some(resource))
+    }
+
+    /// Whether a flush of this disk has writes to wait for.
+    pub(super) fn has_writes_to(&self, node: usize, disk: usize) -> bool {
+        self.writes.values().any(|flight| (flight.node, flight.disk) == (node, disk))
+    }
+
+    /// The disk is removed from the kernel, which fails the writes that the target has not accepted.
+    pub(super) fn fail_queued_writes(&mut self, node: usize, disk: usize) {
+        self.writes.retain(|_, flight| (flight.node, flight.disk) != (node, disk) || flight.inside.is_some());
     }
 
     /// The resource has been stopped. Its writes go on without it.

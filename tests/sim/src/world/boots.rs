@@ -140,7 +140,7 @@ impl World {
         machine.wire = None;
         machine.todo.clear();
         machine.inbox.clear();
-        machine.wake_at = Micros::MAX;
+        (machine.wake_at, machine.volumes.is_withdrawing) = (Micros::MAX, false);
         (machine.log, machine.logged) = (Ring::new(), 0);
         let boot = machine.boot;
         self.log(|| format!("n{}: agent ends", node + 1));
@@ -220,7 +220,7 @@ impl World {
         (then.delivered, then.sent, then.word) = (now.delivered, now.sent, now.highest_word());
         then.wall_off_s = now.wall_off_s;
         then.well_since = self.now;
-        then.wake_at = Micros::MAX;
+        (then.wake_at, then.volumes.is_withdrawing) = (Micros::MAX, false);
         then.clock.forget(taken, self.now);
         let age_ms = (self.now - taken) / MS;
         self.log(|| format!("n{}: restored from a snapshot taken {age_ms} ms ago", node + 1));

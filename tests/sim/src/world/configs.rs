@@ -90,6 +90,7 @@ impl World {
         }
         self.change(&mut settings);
         self.change_services(&mut settings);
+        self.change_disks(&mut settings);
         self.publish(settings, previous);
         let node = self.configs.rng.below(self.machines.len() as u64) as usize;
         self.hand_over(node, self.configs.known.len() - 1, 0);
@@ -269,15 +270,15 @@ impl World {
         }
     }
 
-    /// At the end of all faults operators apply the original configuration again, with all nodes. The images remain
-    /// unchanged.
+    /// At the end of all faults operators apply the original configuration again, with all nodes and disks. The images
+    /// remain unchanged.
     pub(super) fn restore_config(&mut self) {
         if !self.options.applies {
             return;
         }
         let Known { settings: last, previous, .. } = self.configs.last();
         let (config_version, key_check, previous) = (last.config_version + 1, last.key_check, *previous);
-        let settings = Settings { config_version, key_check, ..self.settings.clone() };
+        let settings = Settings { config_version, key_check, data_disks: self.final_disks(), ..self.settings.clone() };
         self.publish(settings, previous);
         self.queue.push(self.now, Due::Settle);
     }
@@ -285,6 +286,9 @@ impl World {
     /// Operators poll the nodes and give each the configuration that it waits for.
     pub(super) fn poll_configs(&mut self) {
         self.queue.push(self.now + S, Due::Settle);
+        if let Some(disks) = self.tend_disks().filter(|disks| *disks != self.configs.last().settings.data_disks) {
+            self.make_configuration(|next| next.data_disks = disks);
+        }
         for node in 0..self.machines.len() {
             let Some(core) = &self.machines[node].node else { continue };
             if let Some(wanted) = core.wanted_config().and_then(|wanted| self.configs.number(wanted)) {

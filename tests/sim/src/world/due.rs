@@ -61,6 +61,10 @@ pub(super) enum Due {
     Pause { node: usize, length: Micros },
     /// An operator looks for nodes that wait for an `ack`.
     ConfirmOff { until: Micros },
+    /// An agent tries to withdraw data disks from its machine.
+    Withdraw { node: usize, boot: u32 },
+    /// An operator gives up a data disk.
+    GiveUp { disk: usize, until: Micros },
     /// A target restarts with this state.
     RollBack(usize, Box<Unit>),
     /// The heuristics of a node change their result.
@@ -149,6 +153,8 @@ impl World {
             Due::RollBack(disk, state) if self.faults_on => self.roll_back_target(disk, *state),
             Due::Pause { .. } | Due::RollBack(..) => {}
             Due::ConfirmOff { until } => self.confirm_all_off(until),
+            Due::Withdraw { node, boot } => self.withdraw_disks(node, boot),
+            Due::GiveUp { disk, until } => self.insist_on_giving_up(disk, until),
             Due::Flap { node, until } => self.flap(node, until),
             Due::Answer { node, boot } => self.heuristics_answer(node, boot),
             Due::Uplink { node, boot, uplink } => self.uplink_tested(node, boot, uplink),

@@ -7,8 +7,10 @@ use quorate::base::directives::ServiceRequest;
 use quorate::base::limits::DATA_DISKS_MAX;
 use quorate::base::service::Outcome;
 use quorate::base::trace::Ring;
-use quorate::base::{Incarnation, LockspaceError, LockspaceName, NodeId, Phase, PrKey, Roster, Term, View, ViewId};
-use quorate::cluster::event::{Grade, Op, Score, SelfFence, System, Uplink};
+use quorate::base::{
+    DiskSet, Incarnation, LockspaceError, LockspaceName, NodeId, Phase, PrKey, Roster, Term, View, ViewId,
+};
+use quorate::cluster::event::{DiskRole, Grade, Op, Score, SelfFence, System, Uplink};
 use quorate::cluster::status::Status;
 use quorate::cluster::trace::{ServiceEvent, Trace};
 use quorate::cluster::{Action, Event, Node, Settings};
@@ -37,6 +39,8 @@ pub(super) enum Input {
     Fence(NodeId),
     Leave,
     ConfirmOff(NodeId),
+    GiveUp(u8),
+    Withdrawn(DiskSet),
     Admit(NodeId),
     Dismiss,
     ExpectPause(u32),
@@ -92,6 +96,9 @@ pub(super) struct Machine {
     pub asked_to_leave: bool,
     /// The gate has opened in this boot.
     pub marked: bool,
+    /// After the leave its agent starts again.
+    pub restarts: bool,
+    pub volumes: Volumes,
     pub kernel: Kernel,
     pub host: Host,
     pub score: u16,
@@ -164,6 +171,19 @@ pub(super) struct Wdt {
     pub fed_ms: u64,
 }
 
+/// The use of the data disks on one machine.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Volumes {
+    /// The disks that the kernel writes to.
+    pub assembled: DiskSet,
+    /// The disks that its core had after the last step.
+    pub known: DiskSet,
+    /// A `Due::Withdraw` is scheduled.
+    pub is_withdrawing: bool,
+    /// An operator keeps these disks mounted.
+    pub kept: DiskSet,
+}
+
 /// The lockspaces of one machine.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Kernel {
@@ -196,6 +216,8 @@ impl Machine {
             power: Power::Off,
             clock: Clock::new(0, 0, 0),
             incarnation: Incarnation::NONE,
+            restarts: false,
+            volumes: Volumes::default(),
             kernel: Kernel::default(),
             host: Host::default(),
             todo: VecDeque::new(),
@@ -430,6 +452,8 @@ impl World {
             Input::Leave => Event::Leave,
             Input::ConfirmOff(victim) => Event::ConfirmOff(*victim),
             Input::ExpectPause(ms) => Event::ExpectPause(*ms),
+            Input::GiveUp(disk) => Event::GiveUp(*disk),
+            Input::Withdrawn(disks) => Event::Withdrawn(*disks),
             Input::Dismiss => Event::Dismiss,
             Input::Admit(node) => Event::Admit(*node),
             Input::Config(settings) => Event::Config(settings),
@@ -458,7 +482,8 @@ impl World {
         if let Input::PrDone(disk, _, outcome) = &input
             && let Ok(PrReply::Keys { keys, .. }) = &**outcome
         {
-            self.checker.keys_shown(self.now, who, *disk, keys);
+            let is_active = core.data_disks().any(|it| (it.0, it.2) == (usize::from(*disk), DiskRole::Active));
+            self.checker.keys_shown(self.now, who, *disk, is_active, keys);
         }
         if let Event::QdiskRead { result: Ok(image), .. } = &event
             && image.header.is_ok()
@@ -487,6 +512,7 @@ impl World {
             self.images.push(image);
         }
         self.read_traces(node);
+        self.follow_disks(node);
         self.ask_heuristics(node);
         self.test_uplink(node);
         if let Some(ungreeted) = ungreeted {
@@ -526,6 +552,12 @@ impl World {
                 Trace::StepUnfinished => {
                     self.checker.fail("busy", self.now, format!("n{}: a step does not end", node + 1))
                 }
+                Trace::DiskRole { disk, role } => {
+                    *self.counters.disk_roles.entry(format!("{role:?}").to_lowercase()).or_default() += 1;
+                    if role == DiskRole::Pending {
+                        self.checker.disk_added(self.machines[node].incarnation_id(), disk);
+                    }
+                }
                 Trace::Preempted { .. } => self.counters.preempts += 1,
                 Trace::Service(ServiceEvent::Amended(amendment)) => self.check_amendment(node, amendment),
                 _ => {}
@@ -558,7 +590,7 @@ impl World {
             let key = quorate::base::PrKey::new(super::CLUSTER, who.0, who.1);
             // A node whose key was preempted by an outside initiator has to reset anyway.
             let registered = self.options.watchdog.is_some()
-                || self.disks.iter().all(|disk| disk.target.keys().any(|other| other == key));
+                || self.fenced_disks().iter().all(|disk| self.keys(disk).contains(&key));
             // A removed node that runs alone from an old image is evicted when the configured nodes return.
             let wanted = self.checker.settings_of(view.config).nodes.contains(who.0)
                 && !self.checker.requested_evictions.contains(&who);
@@ -606,6 +638,7 @@ impl World {
                 let who = self.machines[node].incarnation_id();
                 (self.machines[node].gate_open, self.machines[node].marked) = (true, true);
                 self.checker.gate_opened(self.now, who, view);
+                self.assemble_at_boot(node);
                 self.check_can_write_everywhere(node);
                 self.counters.gates += 1;
             }
@@ -625,7 +658,7 @@ impl World {
             let refuses = |nexus| target.key_of(nexus) == Some(key) && !target.lets_write(nexus);
             guarded && self.nexuses_of(node, *disk).into_iter().any(refuses)
         };
-        match (0..self.disks.len()).find(refused) {
+        match self.disks_in_role(id, DiskRole::Active).iter().find(refused) {
             Some(disk) if self.disks[disk].cut_off.contains(&key) => self.kill(node, "rebooted: it cannot write"),
             Some(disk) => {
                 let text = format!("the gate of node {id} opens, but disk {disk} refuses its writes");
@@ -663,6 +696,11 @@ impl World {
         let ours: Vec<bool> = (0..self.disks.len()).map(|disk| self.works_on_all_paths(node, disk)).collect();
         self.checker.self_fenced(self.now, who, why, |disk| there[usize::from(disk)], |disk| ours[usize::from(disk)]);
         match why {
+            SelfFence::KeyGone { disk } | SelfFence::NexusLost { disk } | SelfFence::RegisterUnknown { disk }
+                if !self.disks_in_role(who.0, DiskRole::Active).contains(disk.into()) =>
+            {
+                self.checker.fail("I8", self.now, format!("{} resets for a disk that is not active: {why:?}", who.0));
+            }
             SelfFence::ServiceStuck(service) => self.check_service_reset(node, service),
             SelfFence::DiskFault(service) => self.check_eviction_for_a_disk(node, service),
             _ => {}

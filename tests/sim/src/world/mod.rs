@@ -12,6 +12,7 @@
 //! | `pr_io` | commands to the data disks |
 //! | `multipath` | several paths to a data disk |
 //! | `configs` | configuration changes in the running cluster |
+//! | `growth` | data disks that come and go; agents that join again without a reboot |
 //! | `strangers` | outside initiators, and spontaneous events of targets |
 //! | `app` | applications that write while their gate is open |
 //! | `watchdog` | watchdogs, where they fence |
@@ -29,7 +30,7 @@ use std::rc::Rc;
 
 use quorate::base::limits::NODES_MAX;
 use quorate::base::{ClusterId, NodeId, NodeSet, PrKey};
-use quorate::cluster::event::QdiskSettings;
+use quorate::cluster::event::{DiskList, QdiskSettings};
 use quorate::cluster::services::spec::ServiceSpec;
 use quorate::cluster::{Actions, Settings};
 use quorate::config::{Demand, Fencing, Timing};
@@ -54,6 +55,7 @@ mod copies;
 mod datagram;
 mod deviate;
 mod due;
+mod growth;
 mod kernel;
 mod machine;
 mod multipath;
@@ -143,6 +145,7 @@ pub struct World {
     now: Micros,
     rng: Rng,
     locks_rng: Rng,
+    growth_rng: Rng,
     queue: Queue<Due>,
     options: Options,
     settings: Settings,
@@ -210,7 +213,7 @@ impl World {
             personality: options.personality,
             descriptor_sense: options.descriptor_sense,
         };
-        let disks = (0..options.data_disks)
+        let disks = (0..options.data_disks + options.spare_disks)
             .map(|_| DataDisk {
                 target: Unit::new(make, 0..nodes as Nexus),
                 nexuses: (0..nodes as Nexus).collect(),
@@ -262,6 +265,7 @@ impl World {
             recent_lines: VecDeque::new(),
             settings,
             locks_rng: Rng::new(options.seed ^ 0x5157_4f52_4d00_0004),
+            growth_rng: Rng::new(options.seed ^ 0x5157_4f52_4d00_0063),
             rng,
             options,
         };
@@ -395,7 +399,7 @@ impl World {
     fn check_budget(&mut self) {
         let nodes = self.machines.len() as u64;
         let services = self.settings.services.len() as u64;
-        let disks = u64::from(self.settings.data_disks);
+        let disks = self.final_disks().indices().iter().count() as u64;
         let allowed = (80 + 20 * (nodes + services + disks)) * nodes * (self.now / S + 1);
         if self.counters.steps > allowed {
             let text = format!("{} core steps in {} s, {allowed} allowed", self.counters.steps, self.now / S);
@@ -488,7 +492,7 @@ fn settings_of(options: &Options, specs: &[ServiceSpec]) -> Settings {
             min_score: options.heuristics.into(),
             key_check: 1,
         }),
-        data_disks: if options.watchdog.is_some() { 0 } else { options.data_disks },
+        data_disks: DiskList::first(if options.watchdog.is_some() { 0 } else { options.data_disks }),
         shares_lun: options.shares_lun && options.watchdog.is_none(),
         timing: Timing {
             fence_timeout_ms: if options.watchdog.is_some() { 30_000 } else { options.timing.fence_timeout_ms },

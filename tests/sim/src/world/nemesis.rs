@@ -1,7 +1,7 @@
 //! Fault injection: the choice of faults, their victims and durations, and the healing of all faults.
 
 use quorate::base::{NodeSet, PrKey};
-use quorate::cluster::status::Waiting;
+use quorate::cluster::status::{DiskRole, Waiting};
 use quorate::disk::SlotRead;
 use quorate::scsi::target::{Attention, Personality};
 
@@ -154,6 +154,8 @@ impl World {
             Fault::TargetRollBack => self.queue.push(end, Due::RollBack(disk, Box::new(self.target_state(disk)))),
             Fault::Withdrawal => self.withdraw(node),
             Fault::MountKilled => self.kill_mounts(),
+            Fault::DiskDies => self.kill_disk(node, (end + 5 * S).min(self.options.faults_for)),
+            Fault::PowerCut => (0..self.machines.len()).for_each(|node| self.kill(node, "power cut")),
             Fault::AnnouncedPause => self.announce_pause(node, length),
             Fault::ConfirmOff => self.confirm_all_off(end),
             Fault::Dismiss => self.dismiss(node_id(node)),
@@ -368,6 +370,7 @@ impl World {
             && self.machines.iter().all(|machine| machine.power == Power::On)
             && self.all_in(all)
             && self.all_configured()
+            && self.all_disks_active()
             && self.all_locked()
     }
 
@@ -398,6 +401,10 @@ impl World {
                 }
             };
             text.push_str(&format!("\n    n{}: {line}", node + 1));
+            let disks = self.status(node).into_iter().flat_map(|status| status.disks);
+            for disk in disks.filter(|disk| disk.role != DiskRole::Active) {
+                text.push_str(&format!("\n        disk {} is {:?}, {:?}", disk.index, disk.role, disk.hindrance));
+            }
         }
         text
     }

@@ -63,13 +63,20 @@ impl World {
 
     /// The agent first stops the workload.
     pub(super) fn begin_departure(&mut self, node: usize) {
-        let machine = &mut self.machines[node];
+        let machine = &self.machines[node];
         let may = machine.node.as_ref().is_some_and(|core| core.may_leave().is_ok());
         if machine.power != Power::On || !machine.gate_open || !may || self.now + LAST_ORDER >= self.options.faults_for
         {
             return;
         }
-        machine.gate_open = false;
+        let restarts = self.growth_rng.below(4) != 0;
+        self.stop_workload(node, restarts);
+    }
+
+    /// `restarts`: an agent starts again after the leave, if it may.
+    pub(super) fn stop_workload(&mut self, node: usize, restarts: bool) {
+        let machine = &mut self.machines[node];
+        (machine.gate_open, machine.restarts) = (false, restarts);
         let boot = machine.boot;
         self.shut_down(node_id(node));
         self.log(|| format!("n{}: stops its workload in order to leave", node + 1));
@@ -84,7 +91,7 @@ impl World {
         }
         if self.now >= since + LEAVE_TIMEOUT && machine.power == Power::On {
             self.counters.left_without_consent += 1;
-            return self.kill(node, "leaves without consent");
+            return self.restart_or_kill(node, "leaves without consent");
         }
         self.queue.push(self.now + 50 * MS, Due::Leave { node, boot, since });
         if self.machines[node].power != Power::On || self.machines[node].asked_to_leave {
@@ -96,6 +103,9 @@ impl World {
         let machine = &mut self.machines[node];
         if !writes && machine.kernel.lockspaces.is_empty() {
             machine.asked_to_leave = true;
+            if machine.restarts && self.options.spare_disks > 0 && self.growth_rng.below(4) == 0 {
+                return self.restart_or_kill(node, "leaves at once, as `leave now` does");
+            }
             self.give(node, boot, Input::Leave);
         }
     }
@@ -105,6 +115,6 @@ impl World {
         let who = self.machines[node].incarnation_id();
         self.checker.left_cluster(self.now, who);
         self.counters.left += 1;
-        self.kill(node, "left");
+        self.restart_or_kill(node, "left");
     }
 }

@@ -67,6 +67,7 @@ impl World {
                 lockspaces: u32::MAX,
                 eviction_request: None,
                 returned_keys: NodeSet::EMPTY,
+                disks: Default::default(),
             }),
             1 => Message::Prepare { term },
             2 => Message::Abandoned { id: self.status(to).and_then(|status| status.view).map_or(id, |view| view.0.id) },

@@ -158,7 +158,8 @@ impl World {
             if status.view.is_some_and(|(view, _)| !view.reregister.is_empty()) {
                 return true;
             }
-            status.disks[disk].registered && !self.disks[disk].target.keys().any(|other| other == key)
+            status.disks.iter().any(|it| usize::from(it.index) == disk && it.registered)
+                && !self.disks[disk].target.keys().any(|other| other == key)
         })
     }
 
@@ -212,7 +213,7 @@ impl World {
     /// Whether the machine is not fenced from some disk. A key that came back does not count: nothing can prevent that.
     pub(super) fn can_write(&self, node: usize) -> bool {
         self.options.watchdog.is_some()
-            || (0..self.disks.len()).any(|disk| self.keys_in_use(node, disk).next().is_some())
+            || self.fenced_disks().iter().any(|disk| self.keys_in_use(node, disk).next().is_some())
     }
 
     /// The keys with which the machine writes to this disk, except those that came back after a fence.

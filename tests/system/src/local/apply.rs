@@ -1,7 +1,7 @@
 //! Changes the configuration of five running agents on this machine, without restarting any. One
 //! command adds a sixth node and changes a heuristic, the next one changes the key. A node that starts with the old
 //! configuration receives the new one from its peers. If all nodes do, they read it from the quorum disk, or get it
-//! from an operator if the disk has none.
+//! from an operator if the disk has none. Last, the data disk is replaced.
 
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -10,10 +10,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use fs_err as fs;
+use quorate::api::report::Keys;
 use quorate::base::limits::BLOB_BYTES_MAX;
 use quorate::base::{ClusterId, Key};
 use quorate::config::build::Loopback;
-use quorate::config::{Cluster as Config, Heuristic, Probe, blob};
+use quorate::config::{Cluster as Config, DataDisk, Heuristic, Probe, blob};
 use quorate::disk::Unit;
 use quorate::disk::config_area::{self, COPIES};
 use quorate::disk::record::first_record;
@@ -24,6 +25,7 @@ use xtask::{build, process};
 /// The timeout of each condition. The measured times are printed.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const DATA: &str = "data.img";
+const NEXT_DATA: &str = "next.img";
 const QDISK: &str = "qdisk.img";
 const DISK_BYTES: u64 = 1024 * 1024;
 const CLUSTER: u16 = 0x4150;
@@ -177,7 +179,36 @@ impl Stage {
         self.in_use("all nodes have dropped the old key", 4)?;
         self.wait("the quorum disk has no copy for the old key", |stage| {
             Ok(opens(stage, &NEXT_KEY)? && !opens(stage, &KEY)?)
-        })
+        })?;
+        self.replace_data_disk()
+    }
+
+    /// Adds a data disk with one change, and removes the first with another.
+    fn replace_data_disk(&mut self) -> Result<()> {
+        fs::File::create(self.dir.join(NEXT_DATA))?.set_len(DISK_BYTES)?;
+        let incarnations = self.incarnations(6)?;
+        let mut next = Config { key: NEXT_KEY, ..config(6, 5, 2_000)? };
+        let Ok(device) = NEXT_DATA.try_into() else { bail!("the name of the disk is too long") };
+        ensure!(next.data.push(DataDisk { id: Some(2), device }).is_ok(), "no room for a second disk");
+        self.quorate(1, &["config", "apply", "--yes", &self.write("two-disks", &next)?.to_string_lossy()])?;
+        ensure!(self.disks(1)? == ["data.img active", "next.img active"], "the command has ended too early");
+        next.version += 1;
+        next.data.remove(0);
+        self.quorate(1, &["config", "apply", "--yes", &self.write("next-disk", &next)?.to_string_lossy()])?;
+        for id in 1..=6 {
+            self.wait(&format!("node {id} has let go of the first disk"), |it| {
+                Ok(it.disks(id)? == ["next.img active"])
+            })?;
+        }
+        ensure!(self.incarnations(6)? == incarnations, "a node was restarted");
+        self.agents[2].kill()?;
+        self.step("node 3 is fenced on the new disk", &[1, 2, 4, 5, 6], 9)
+    }
+
+    /// The data disks of a node, each with its role.
+    fn disks(&self, id: u8) -> Result<Vec<String>> {
+        let disks = self.socket(id).ask::<Keys>()?.into_iter().flat_map(|keys| keys.disks);
+        Ok(disks.map(|disk| format!("{} {}", disk.device, disk.role)).collect())
     }
 
     fn stop_all(&mut self) -> Result<()> {

@@ -164,6 +164,24 @@ fn without_the_second_disk_no_view_is_active() {
 }
 
 #[test]
+fn a_dead_disk_is_given_up_and_the_fence_goes_on() {
+    with_two_disks(|cluster, roles| {
+        for id in roles.survivors() {
+            cluster.cut_path(id, 1)?;
+            second_is_usable(cluster, id, false)?;
+        }
+        cluster.agent(roles.victim).kill()?;
+        cluster.wait_for("a node to take the request", |cluster| {
+            let answer = cluster.agent(roles.member).socket.command("give-up 2")?;
+            Ok(answer.filter(|(exit, _)| *exit == quorate::api::Exit::Ok))
+        })?;
+        cluster.wait_active(&roles.survivors())?;
+        assert_eq!((keys(cluster, 0)?, keys(cluster, 1)?), (roles.survivors(), ALL.to_vec()));
+        roles.live_on(cluster)
+    });
+}
+
+#[test]
 fn a_member_without_its_second_disk_stays_a_member() {
     with_two_disks(|cluster, roles| {
         cluster.cut_path(roles.member, 1)?;

@@ -257,7 +257,7 @@ impl DataDisk {
         let holder = self.reservation.map(|held| held.key);
         match self.own.registration {
             // Behind an open gate only a reboot brings the access back.
-            Registration::Verified if context.gate_open && holder.is_some() && self.has_lost_access(context.own) => {
+            Registration::Verified if context.is_relied_on && holder.is_some() && self.has_lost_access(context.own) => {
                 return Consequence::SelfFence(SelfFence::NexusLost { disk: self.index });
             }
             Registration::Unverified(registered) if registered <= self.keys_op && held => {

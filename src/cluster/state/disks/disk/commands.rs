@@ -5,6 +5,7 @@ use super::{Consequence, DataDisk, Registration};
 use crate::base::PrKey;
 use crate::cluster::cx::Cx;
 use crate::cluster::event::{Action, Op, SelfFence};
+use crate::cluster::status::DiskRole;
 use crate::cluster::step::Step;
 use crate::cluster::trace::Trace;
 use crate::scsi::{PrCommand, PrError};
@@ -12,12 +13,15 @@ use crate::scsi::{PrCommand, PrError};
 /// The commands that `rules::commands` allows on one disk, besides reads and the upkeep of a registration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Permit {
+    /// Nothing but reads, and the UNREGISTER if that is allowed. Not even the probes: that for PREEMPT AND ABORT is
+    /// harmless only where this node has no key.
+    pub only_reads: bool,
     /// A REGISTER, if this node is not registered.
     pub register: bool,
-    /// An UNREGISTER, in order to register again.
+    /// An UNREGISTER, in order to register again, or because the disk was removed.
     pub unregister: bool,
-    /// The gate is open.
-    pub gate_open: bool,
+    /// Something may rely on this node's registration: see `DataDisk::is_relied_on`.
+    pub is_relied_on: bool,
     /// No node has to be fenced, so the initiator ports that a read shows can be remembered.
     pub ports: bool,
     /// The next command of a proof, or the removal of a key that has come back.
@@ -42,7 +46,7 @@ impl DataDisk {
 
     /// When the disk needs a timer. While the incarnation is being chosen, the keys are read only once.
     pub fn deadline_ms(&self, cx: &Cx) -> Option<u64> {
-        let is_done = cx.is_starting() && self.keys_op > 0;
+        let is_done = (cx.is_starting() && self.keys_op > 0) || self.role == DiskRole::Dropped;
         (self.is_idle() && !is_done).then_some(self.audit_ms.max(self.path.not_before_ms))
     }
 
@@ -139,6 +143,9 @@ impl DataDisk {
         if !cx.has_incarnation() {
             return None;
         }
+        if permit.only_reads {
+            return self.read_command(cx, permit);
+        }
         if let Some(command) = self.probe_command(cx) {
             return Some(command);
         }
@@ -160,6 +167,17 @@ impl DataDisk {
             return Some(PrCommand::ReadReservation);
         }
         permit.fence.or_else(|| self.audit_command(cx, permit))
+    }
+
+    /// The next command under `Permit::only_reads`.
+    fn read_command(&self, cx: &Cx, permit: &Permit) -> Option<PrCommand> {
+        if permit.unregister {
+            return Some(PrCommand::Unregister { key: cx.own_key(), aptpl: self.probe.persist == Some(true) });
+        }
+        if cx.now_ms >= self.audit_ms || self.keys_op <= self.keys_wanted_after {
+            return Some(PrCommand::ReadKeys);
+        }
+        self.reservation_is_old().then_some(PrCommand::ReadReservation)
     }
 
     /// The next capability probe.
@@ -215,7 +233,7 @@ impl DataDisk {
         }
         let key = cx.own_key();
         let audited = self.own.registration == Registration::Verified && self.lists(key);
-        let registers_again = !permit.gate_open && self.own.earlier_keys > 0;
+        let registers_again = !permit.is_relied_on && self.own.earlier_keys > 0;
         (audited && self.reservation.is_none() && !registers_again).then_some(PrCommand::Reserve { key })
     }
 }

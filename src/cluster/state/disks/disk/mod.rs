@@ -1,6 +1,7 @@
 //! One data disk: the keys and the reservation as last read, this node's registration, and the command in flight.
 //!
-//! `commands` chooses the commands. `answers` and `failures` evaluate what comes back.
+//! `commands` chooses the commands. `answers` and `failures` evaluate what comes back. `role` has what differs for a
+//! disk that comes or goes.
 //!
 //! LIO grants access by the initiator's name, not by the session (docs/guide/targets.md). So a key that an earlier
 //! incarnation of this node has left there matters in two ways:
@@ -11,6 +12,7 @@
 mod answers;
 mod commands;
 mod failures;
+mod role;
 
 pub use commands::Permit;
 
@@ -20,7 +22,7 @@ use crate::base::limits::{KEYS_MAX, NODES_MAX};
 use crate::base::{ClusterId, Incarnation, Incarnations, NodeId, NodeSet, PrKey};
 use crate::cluster::cx::{Cx, Identity};
 use crate::cluster::event::{Op, SelfFence, TargetRefusal};
-use crate::cluster::status::DataStatus;
+use crate::cluster::status::{DataStatus, DiskRole};
 use crate::config::Fencing;
 use crate::config::defaults::DRAIN_MS;
 use crate::scsi::{Held, Port, PrCommand, PrError, Registrant, SlowAbort, TYPE_WERO};
@@ -147,8 +149,12 @@ struct ForeignKeys {
 /// One data disk.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct DataDisk {
-    /// Index of this disk in the configuration.
+    /// Its `id` in the configuration less one.
     index: u8,
+    /// Its entry in `DiskList`.
+    checksum: u32,
+    role: DiskRole,
+    trial: role::Trial,
     path: Path,
     probe: Probe,
     /// Why the target may not be used.
@@ -187,8 +193,8 @@ pub struct DiskContext {
     pub starting: bool,
     /// This incarnation has been a member.
     pub warm: bool,
-    /// The gate is open.
-    pub gate_open: bool,
+    /// Something may rely on this node's registration: see `DataDisk::is_relied_on`.
+    pub is_relied_on: bool,
     /// The gate is open, and the committed view is active.
     pub in_active_view: bool,
     /// The committed view orders this node to register again on this disk.
@@ -230,9 +236,12 @@ pub enum Consequence {
 
 impl DataDisk {
     /// A disk to which no command was sent yet.
-    pub(super) fn new(index: u8, now_ms: u64) -> DataDisk {
+    pub(super) fn new(index: u8, checksum: u32, role: DiskRole, now_ms: u64) -> DataDisk {
         DataDisk {
             index,
+            checksum,
+            role,
+            trial: role::Trial::default(),
             path: Path { not_before_ms: now_ms, issued_ms: now_ms, ..Path::default() },
             probe: Probe::default(),
             refused: None,
@@ -514,10 +523,15 @@ impl DataDisk {
     /// The disk for `status`.
     pub fn status(&self, cx: &Cx, now_ms: u64) -> DataStatus {
         DataStatus {
+            index: self.index,
+            role: self.role,
+            hindrance: None,
             usable: self.is_usable(),
             hung: self.path.hung,
             registered: self.own.registration == Registration::Verified,
-            keys: self.keys.clone(),
+            give_up_refused: None,
+            key_count: self.keys.len(),
+            foreign_key: self.foreign_key(cx.settings.cluster),
             generation: self.generation,
             reservation: self.reservation,
             read_ms_ago: self.keys_ms.map(|at_ms| now_ms.saturating_sub(at_ms)),

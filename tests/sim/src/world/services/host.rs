@@ -62,6 +62,12 @@ pub struct Host {
 }
 
 impl Host {
+    /// The agent has left, and the system goes on without it.
+    pub(in crate::world) fn forget_agent(&mut self) {
+        let (held, shutting_down) = (std::mem::take(&mut self.held), self.reboot_by.is_some());
+        *self = Host { held, up_at: self.up_at, shutting_down, reboot_by: self.reboot_by, ..Host::default() };
+    }
+
     pub(super) fn holds_part_of(&self, spec: &ServiceSpec) -> bool {
         self.held.range(resources_of(spec)).next().is_some()
     }

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::base::directives::{Flags, ServiceRequest, Verb};
-use quorate::base::limits::DATA_DISKS_MAX;
 use quorate::base::service::Operation;
 use quorate::base::{DiskSet, NodeId, ServiceId, View, ViewId};
 use quorate::cluster::Node;
+use quorate::cluster::event::DiskRole;
 use quorate::cluster::services::spec::ServiceSpec;
 
 use super::safety::{is_listed, rivals};
@@ -36,7 +36,7 @@ pub(super) struct Reasons {
     /// When a data disk has last failed or been silent, or a resource has reported an I/O error.
     pub disk_fault: Option<Micros>,
     /// When each data disk last answered; `None` after an error.
-    answered_ms: [Option<u64>; DATA_DISKS_MAX],
+    answered_ms: BTreeMap<usize, Option<u64>>,
 }
 
 impl Reasons {
@@ -68,14 +68,14 @@ impl World {
         {
             let delay_ms = u64::from(self.settings.timing.io_timeout_ms) / 2;
             let silent = |at_ms: &Option<u64>| at_ms.is_none_or(|at_ms| machine.stepped_ms - at_ms > delay_ms);
-            let no_disk = reasons.answered_ms[..self.settings.data_disks.into()].iter().any(silent);
+            let disks = self.disks_in_role(core.id(), DiskRole::Active).iter();
+            let lost: DiskSet = disks.filter(|disk| reasons.answered_ms.get(disk).is_none_or(silent)).collect();
+            let no_disk = !lost.is_empty();
             reasons.disk_fault = if no_disk { Some(self.now) } else { reasons.disk_fault };
             // Healthy services leave a node before it is evicted for another one.
             let may_be_evicted =
                 machine.host.specs.len() > 1 && (self.may_be_tainted(&reasons) || !machine.host.stuck.is_empty());
             let for_all = may_be_evicted || !self.has_lease(node) || view.directives.drained.contains(core.id());
-            let disks = 0..self.settings.data_disks.into();
-            let lost: DiskSet = disks.filter(|disk| silent(&reasons.answered_ms[*disk])).collect();
             reasons.view = Some(view.id);
             // While no view could record a stop, it holds wherever it was typed.
             let is_stopped = |spec: &ServiceSpec| view.members.iter().any(|by| self.has_typed_stop(by, spec.id));
@@ -88,7 +88,7 @@ impl World {
             unwanted.for_each(|spec| reasons.note(spec.id));
         }
         if let Input::PrDone(disk, _, outcome) = input {
-            reasons.answered_ms[usize::from(*disk)] = outcome.is_ok().then_some(machine.stepped_ms);
+            reasons.answered_ms.insert(usize::from(*disk), outcome.is_ok().then_some(machine.stepped_ms));
         }
         self.machines[node].host.reasons = reasons;
     }

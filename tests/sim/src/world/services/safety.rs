@@ -67,7 +67,7 @@ impl World {
         let nodes = [one.node, other.node];
         let has_key = |node: NodeId, disk| self.keys_in_use(node.index(), disk).any(|key| key == self.key_of(node));
         let has_both = |disk| nodes.iter().all(|node| has_key(*node, disk));
-        if self.options.watchdog.is_some() || (0..self.disks.len()).any(has_both) {
+        if self.options.watchdog.is_some() || self.fenced_disks().iter().any(has_both) {
             return Some(("V1", "neither is fenced"));
         }
         // A view records the owner under the service's name, so a new name or a lost history forgets it.

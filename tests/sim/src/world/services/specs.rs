@@ -115,7 +115,7 @@ pub fn draw_specs(options: &Options) -> Vec<ServiceSpec> {
 impl World {
     /// The data disk that a resource uses.
     pub(in crate::world) fn disk_of(&self, resource: Resource) -> usize {
-        (resource / BLOCK) as usize % self.disks.len()
+        (resource / BLOCK) as usize % usize::from(self.options.data_disks)
     }
 
     /// Adds, removes, renames, reorders or changes services. Names and resources that have become free are used again.

@@ -1,0 +1,269 @@
+//! `quorate rolling`: restarts the agents or reboots the machines, one after the other.
+//!
+//! It keeps no record. After a stop, a second run begins anew, or with the machines that are named.
+
+use std::time::{Duration, Instant};
+
+use argh::{ArgsInfo, FromArgValue, FromArgs};
+use serde::de::DeserializeOwned;
+use smol::block_on;
+
+use super::remote::{Machine, quote};
+use super::report::other_nodes;
+use super::term::{Wait, confirm, finish, print_text};
+use crate::api::report::{Service, Services, Status};
+use crate::api::{Client, Exit, Failure};
+use crate::ui::messages::Count;
+use crate::ui::trouble::Trouble;
+
+const TOOL: &str = "quorate rolling";
+/// The time limit of a question to a node.
+const ANSWER_S: u64 = 60;
+/// The default for `--timeout`. It covers the boot of a large server.
+const TIMEOUT_S: u64 = 900;
+/// The delay lets the command return first.
+const REBOOT: &str = "systemd-run --on-active=1 --timer-property=AccuracySec=1ms systemctl reboot";
+/// Prints the mount points of cluster file systems.
+const MOUNTS: &str = "findmnt --noheadings --list --types gfs2,ocfs2 --output TARGET || true";
+/// A node must stay healthy for this long. Its reports on standbys and peers take a moment to arrive.
+const STEADY: Duration = Duration::from_secs(2);
+
+/// Restart the agents or reboot the machines, one after the other. Waits for health in between, and stops at the first
+/// trouble. Exit code 1: refused or stopped; 7: a node was not back in time.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(subcommand, name = "rolling", example = "quorate rolling restart --before 'apt-get install -y quorate'")]
+pub struct RollingCommand {
+    /// restart or reboot
+    #[argh(positional)]
+    action: Action,
+    /// only these machines, as [USER@]HOST for ssh (default: all nodes, as `setup` reaches them)
+    #[argh(positional, arg_name = "host")]
+    hosts: Vec<String>,
+    /// a shell command to run as root on each machine before its turn
+    #[argh(option)]
+    before: Option<String>,
+    /// seconds that each step may take (default 900)
+    #[argh(option, default = "TIMEOUT_S")]
+    timeout: u64,
+    /// only show the order
+    #[argh(switch)]
+    dry_run: bool,
+    /// do not ask
+    #[argh(switch, short = 'y')]
+    yes: bool,
+}
+
+#[derive(FromArgValue, Debug, Clone, Copy, PartialEq, Eq)]
+enum Action {
+    Restart,
+    Reboot,
+}
+
+/// A machine whose turn is to come.
+struct Turn {
+    machine: Machine,
+    /// As it was at the start.
+    status: Status,
+    /// Its cluster file systems at that time. The agent knows nothing of those in /etc/fstab.
+    mounts: Vec<String>,
+    /// This command runs there.
+    is_local: bool,
+}
+
+impl RollingCommand {
+    /// Takes all turns.
+    pub fn run(&self) -> Exit {
+        finish(TOOL, self.roll())
+    }
+
+    fn roll(&self) -> Result<Exit, Failure> {
+        if !rustix::process::geteuid().is_root() {
+            return Err((Exit::Permission, "run it as root".into()));
+        }
+        let mut turns = self.turns()?;
+        let services: Services = Client::new(None).report()?;
+        self.check(&turns, &services).map_err(|why| (Exit::No, format!("Nothing was done: {why}.")))?;
+        // A reboot of this machine ends the command.
+        let is_last = |turn: &Turn| turn.is_local && self.action == Action::Reboot;
+        turns.sort_by_key(|turn| (is_last(turn), owned_by(&services, &turn.status.node_name).count()));
+        let names: Vec<&str> = turns.iter().map(|turn| turn.status.node_name.as_str()).collect();
+        let what = if self.action == Action::Restart { "Restarts the agent on" } else { "Reboots" };
+        print_text(format_args!(
+            "{what} {}, in this order. Each node unmounts the shared storage, and its services move.",
+            names.join(", ")
+        ));
+        if self.dry_run {
+            return Ok(Exit::Ok);
+        }
+        if !self.yes {
+            confirm()?;
+        }
+        for (at, turn) in turns.iter().enumerate() {
+            let rest = &names[at + 1..];
+            self.take_turn(turn, &names[..at], !rest.is_empty()).map_err(|(exit, why)| {
+                let untouched = if rest.is_empty() { "none".into() } else { rest.join(", ") };
+                (exit, format!("Stopped at {}: {why}. Nodes that were not touched: {untouched}.", names[at]))
+            })?;
+        }
+        Ok(Exit::Ok)
+    }
+
+    /// Logs in to the machines, one after the other, since each may ask for a password.
+    fn turns(&self) -> Result<Vec<Turn>, Failure> {
+        let own: Status = Client::new(None).report()?;
+        let hosts = if self.hosts.is_empty() { other_nodes() } else { Ok(self.hosts.clone()) };
+        let machines = hosts.and_then(|hosts| hosts.iter().map(|host| Machine::connect(host)).collect());
+        let mut machines: Vec<Machine> = machines.map_err(|why| (Exit::No, why))?;
+        machines.extend(self.hosts.is_empty().then(Machine::local));
+        let mut turns = Vec::<Turn>::new();
+        for machine in machines {
+            let status: Status = ask(&machine, "status").map_err(|why| (Exit::No, why))?;
+            if status.view != own.view {
+                return Err((Exit::No, format!("{} is not in this node's view; see `quorate nodes`", machine.name())));
+            }
+            if turns.iter().all(|turn| turn.status.node_name != status.node_name) {
+                let mounts = mounts_of(&machine).map_err(|why| (Exit::No, why))?;
+                turns.push(Turn { is_local: status.node_name == own.node_name, machine, status, mounts });
+            }
+        }
+        Ok(turns)
+    }
+
+    /// The reason not to begin.
+    fn check(&self, turns: &[Turn], services: &Services) -> Result<(), String> {
+        for Turn { machine, status, mounts, .. } in turns {
+            let name = &status.node_name;
+            trouble(status).map_or(Ok(()), |why| Err(format!("{name} says that {why}; see `quorate status` there")))?;
+            if let Some(why) = status.needs_reboot.as_ref().filter(|_| self.action == Action::Restart) {
+                return Err(format!("{name} cannot join again without a reboot, because {why}"));
+            }
+            for mount in mounts {
+                let is_listed = block_on(machine.run(&format!("findmnt --fstab {}", quote(mount)), ANSWER_S));
+                is_listed.map_err(|_| format!("{mount} is not in /etc/fstab of {name}, and would stay unmounted"))?;
+            }
+            let may_leave = block_on(machine.run("quorate leave --dry-run", ANSWER_S));
+            may_leave.map_err(|why| format!("{name} may not leave: {}", why.trim_end_matches('.')))?;
+        }
+        let frozen = services.services.iter().find(|service| service.frozen);
+        frozen.map_or(Ok(()), |service| {
+            Err(format!("service {} is frozen, and would stay down; thaw it first", service.name))
+        })
+    }
+
+    /// `done`: the nodes that have had their turn.
+    fn take_turn(&self, turn: &Turn, done: &[&str], others_follow: bool) -> Result<(), Failure> {
+        let (Turn { machine, status, .. }, started) = (turn, Instant::now());
+        let name = &status.node_name;
+        if let Some(command) = &self.before {
+            self.step(turn, "running the command", &format!("exec >&2; {command}"))?;
+        }
+        // The command, or the time since the last turn, may have brought trouble.
+        let before = self.await_health(turn, None)?;
+        if others_follow {
+            self.move_services(turn, done)?;
+        }
+        if self.action == Action::Restart {
+            self.step(turn, "restarting the agent", "systemctl restart quorate.service")?;
+            let after: Status = ask(machine, "status").map_err(|why| (Exit::No, why))?;
+            if after.incarnation == before.incarnation {
+                return Err((Exit::No, "its agent has stayed; `journalctl -u quorate` there shows why".into()));
+            }
+        } else {
+            self.step(turn, "rebooting", REBOOT)?;
+            if turn.is_local {
+                print_text("This machine is the last. Run `quorate check` when it is back.");
+                return Ok(());
+            }
+        }
+        let after = self.await_health(turn, Some(before.incarnation))?;
+        let took_s = started.elapsed().as_secs();
+        print_text(format_args!(
+            "{name}: runs quorate {}, and the cluster is healthy, after {took_s} s",
+            after.version
+        ));
+        Ok(())
+    }
+
+    /// Runs a script, and says every few seconds that it still runs.
+    fn step(&self, turn: &Turn, doing: &str, script: &str) -> Result<(), Failure> {
+        let name = &turn.status.node_name;
+        print_text(format_args!("{name}: {doing}"));
+        let progress = async {
+            loop {
+                smol::Timer::after(Duration::from_secs(10)).await;
+                print_text(format_args!("{name}: still {doing}"));
+            }
+        };
+        let output = block_on(smol::future::or(turn.machine.run(script, self.timeout), progress));
+        output.map(drop).map_err(|why| (Exit::No, format!("{doing} has failed: {}", why.trim_end_matches('.'))))
+    }
+
+    /// Moves the node's services to nodes that have had their turn. The cluster might choose one that has not.
+    fn move_services(&self, turn: &Turn, done: &[&str]) -> Result<(), Failure> {
+        let services: Services = ask(&turn.machine, "services").map_err(|why| (Exit::No, why))?;
+        let mut loads: Vec<(usize, &str)> =
+            done.iter().map(|name| (owned_by(&services, name).count(), *name)).collect();
+        for service in owned_by(&services, &turn.status.node_name).filter(|service| !service.failback) {
+            loads.sort_unstable();
+            let command = |to: &str| format!("quorate service move {} {}", quote(&service.name), quote(to));
+            let may_take = |to: &str| block_on(turn.machine.run(&(command(to) + " --dry-run"), ANSWER_S)).is_ok();
+            if let Some((load, to)) = loads.iter_mut().find(|(_, to)| may_take(to)) {
+                self.step(turn, &format!("moving {} to {to}", service.name), &(command(to) + " --yes"))?;
+                *load += 1;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until the node finds the cluster healthy, in another incarnation than `ended`.
+    fn await_health(&self, turn: &Turn, ended: Option<u32>) -> Result<Status, Failure> {
+        let (mut wait, mut since) = (Wait::new(&turn.status.node_name, self.timeout), None);
+        loop {
+            let answer = block_on(turn.machine.log_in()).and_then(|_| ask::<Status>(&turn.machine, "status"));
+            let why = match answer {
+                Ok(status) if Some(status.incarnation) == ended => "it has not gone down yet".into(),
+                Ok(status) => match trouble(&status).or_else(|| missing_mount(turn)) {
+                    None if ended.is_none() || since.get_or_insert_with(Instant::now).elapsed() >= STEADY => {
+                        return Ok(status);
+                    }
+                    None => String::new(),
+                    Some(why) => why,
+                },
+                Err(_) => "its agent does not answer yet".into(),
+            };
+            since.take_if(|_| !why.is_empty());
+            wait.pause(if why.is_empty() { "watching its health" } else { &why })?;
+        }
+    }
+}
+
+/// The answer of a node's agent. These commands print it even if their exit code says that there is no quorum.
+fn ask<T: DeserializeOwned>(machine: &Machine, command: &str) -> Result<T, String> {
+    let text = block_on(machine.run(&format!("quorate {command} --json || [ $? = 1 ]"), ANSWER_S));
+    let answer = text.and_then(|text| serde_json::from_str(&text).map_err(|why| why.to_string()));
+    answer.map_err(|why| format!("`quorate {command}` has failed on {}: {why}", machine.name()))
+}
+
+fn mounts_of(machine: &Machine) -> Result<Vec<String>, String> {
+    Ok(block_on(machine.run(MOUNTS, ANSWER_S))?.lines().map(String::from).collect())
+}
+
+fn missing_mount(turn: &Turn) -> Option<String> {
+    let present = mounts_of(&turn.machine).unwrap_or_default();
+    turn.mounts.iter().find(|mount| !present.contains(mount)).map(|mount| format!("{mount} is not mounted"))
+}
+
+fn owned_by<'a>(services: &'a Services, node: &'a str) -> impl Iterator<Item = &'a Service> {
+    services.services.iter().filter(move |service| service.owner.as_deref() == Some(node))
+}
+
+/// The first reason for bad health, also one that is still pending. A restart that is due is why this command runs.
+fn trouble(status: &Status) -> Option<String> {
+    let Some(health) = &status.health else { return Some("its agent is too old to report its health".into()) };
+    let mut reasons = health.reasons.iter().filter(|reason| reason.kind != Trouble::RebootDue.as_str());
+    let first = reasons.next()?;
+    Some(match reasons.count() {
+        0 => first.text.clone(),
+        more => format!("{} (and {})", first.text, Count(more, "other reason")),
+    })
+}

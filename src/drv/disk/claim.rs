@@ -1,0 +1,321 @@
+//! Proves that this machine has let go of a disk, and keeps it so. Each call may block for as long as the disk hangs.
+//!
+//! The kernel grants an exclusive open only while no file system, mapped device or RAID has the disk or one of its
+//! partitions, in any namespace, and refuses all those while it lasts (block/bdev.c, bd_may_claim).
+
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, Read};
+use std::os::fd::AsFd;
+use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::multipath::{self, lock_listing};
+use super::scan;
+use super::wwid::{attribute, entries};
+use crate::disk::header::MAGIC;
+use crate::drv::os::boot::{self, DeviceName};
+use crate::drv::os::program;
+use crate::drv::sys;
+
+/// The counters of all block devices (Documentation/admin-guide/iostats.rst).
+pub const DISKSTATS: &str = "/proc/diskstats";
+
+/// Two of its fields, counted from 0.
+const SECTORS_WRITTEN: usize = 9;
+const SECTORS_DISCARDED: usize = 16;
+
+/// The time limit of dmsetup.
+const DMSETUP_WITHIN: Duration = Duration::from_secs(10);
+
+/// Keeps a disk unused until it and its clones are dropped.
+#[derive(Debug, Clone)]
+pub struct Claim {
+    device: PathBuf,
+    _files: Arc<[File]>,
+}
+
+impl Claim {
+    /// Is this the claim on that node of the kernel? No other disk gets the name of one that is still open.
+    pub fn is_on(&self, device: &Path) -> bool {
+        self.device == device
+    }
+}
+
+/// The kernel's node of the disk with this name in the configuration; `None` if there is none.
+pub fn find(name: &str) -> io::Result<Option<PathBuf>> {
+    let _turn = lock_listing();
+    let is_block = |path: &PathBuf| fs::metadata(path).is_ok_and(|file| file.file_type().is_block_device());
+    Ok(boot::resolve_device(name)?.and_then(|path| fs::canonicalize(path).ok()).filter(is_block))
+}
+
+/// Like [`find`], but also finds the map of a `wwid:` name that has no path left. It may be mounted, and queue writes.
+pub fn find_also_without_paths(name: &str) -> io::Result<Option<PathBuf>> {
+    let (None, DeviceName::Wwid(wwid, _)) = (find(name)?, DeviceName::of(name)) else { return find(name) };
+    // multipathd writes a digit in place of `naa.` or `eui.`.
+    let digits = wwid.split_once('.').map(|(_, digits)| digits);
+    let is_it = |uuid: String| uuid.strip_prefix("mpath-").is_some_and(|id| id.get(1..) == digits);
+    let _turn = lock_listing();
+    Ok(entries(Path::new("/sys/block")).find(|dir| attribute(dir, "dm/uuid").is_some_and(is_it)).map(|dir| node(&dir)))
+}
+
+fn in_sysfs(device: &Path) -> io::Result<PathBuf> {
+    let number = fs::metadata(device)?.rdev();
+    fs::canonicalize(format!("/sys/dev/block/{}:{}", rustix::fs::major(number), rustix::fs::minor(number)))
+}
+
+fn node(dir: &Path) -> PathBuf {
+    Path::new("/dev").join(dir.file_name().unwrap_or_default())
+}
+
+/// The partitions of a multipath map are mapped devices, which hold it for good.
+fn is_mapped_partition(dir: &Path) -> bool {
+    attribute(dir, "dm/uuid").is_some_and(|uuid| uuid.starts_with("part"))
+}
+
+/// The device, and if it is a partition, the others of its disk except for a quorum disk. A fence covers the whole LUN,
+/// so they may all be in use.
+fn with_siblings(device: &Path) -> io::Result<Vec<PathBuf>> {
+    let dir = in_sysfs(device)?;
+    let mut others: Vec<PathBuf> = {
+        let _turn = lock_listing();
+        match dir.parent().filter(|_| dir.join("partition").exists()) {
+            Some(disk) => entries(disk).filter(|entry| entry.join("partition").exists()).collect(),
+            None if is_mapped_partition(&dir) => {
+                let maps: Vec<PathBuf> = entries(&dir.join("slaves")).collect();
+                maps.iter().flat_map(|map| entries(&map.join("holders"))).collect()
+            }
+            None => Vec::new(),
+        }
+    };
+    let is_qdisk = |other: &Path| {
+        let (mut file, mut magic) = (File::open(node(other))?, [0; MAGIC.len()]);
+        sys::drop_block_cache(file.as_fd())?;
+        file.read_exact(&mut magic).map(|()| magic == *MAGIC)
+    };
+    others.retain(|other| other.file_name() != dir.file_name() && !is_qdisk(other).unwrap_or(false));
+    Ok([&dir].into_iter().chain(&others).map(|dir| node(dir)).collect())
+}
+
+/// Claims the LUN of a device, writes its dirty pages, and drops its cached ones.
+///
+/// # Errors
+/// A clause that says what uses it.
+pub fn claim(device: &Path) -> Result<Claim, String> {
+    let parts = with_siblings(device).map_err(|error| format!("{}: {error}", device.display()))?;
+    let files = parts.iter().map(|part| claim_part(part)).collect::<Result<Vec<_>, _>>()?;
+    Ok(Claim { device: device.into(), _files: files.into_iter().flatten().collect() })
+}
+
+fn claim_part(device: &Path) -> Result<Vec<File>, String> {
+    let failed = |error: io::Error| format!("{}: {error}", device.display());
+    let dir = in_sysfs(device).map_err(failed)?;
+    let (holders, partitions) = {
+        let _turn = lock_listing();
+        let holders: Vec<PathBuf> = entries(&dir.join("holders")).collect();
+        (holders, entries(&dir).filter(|entry| entry.join("partition").exists()).collect::<Vec<_>>())
+    };
+    if let Some(holder) = holders.iter().find(|holder| !is_mapped_partition(holder)) {
+        let name = attribute(holder, "dm/name").unwrap_or_else(|| node(holder).display().to_string());
+        return Err(format!("{name} is active on it"));
+    }
+    let mut files = Vec::new();
+    for path in if holders.is_empty() { vec![device.into()] } else { holders.iter().map(|it| node(it)).collect() } {
+        let flags = libc::O_EXCL | libc::O_NONBLOCK;
+        files.push(File::options().read(true).custom_flags(flags).open::<PathBuf>(path).map_err(|error| {
+            match error.raw_os_error() {
+                Some(libc::EBUSY) => "it is mounted, or claimed in another way".into(),
+                _ => failed(error),
+            }
+        })?);
+    }
+    let nodes: Vec<PathBuf> = [&dir].into_iter().chain(&holders).chain(&partitions).map(|dir| node(dir)).collect();
+    let whole = dir.parent().filter(|_| dir.join("partition").exists()).map(node);
+    let numbers: Vec<u64> = nodes.iter().chain(&whole).filter_map(|path| number_of(path)).collect();
+    if let Some(pid) = writer(&numbers) {
+        return Err(format!("process {pid} has it open for writing"));
+    }
+    if let Some(user) = loop_device_on(&numbers) {
+        return Err(format!("{} is active on it", user.display()));
+    }
+    for path in nodes {
+        File::open(path).and_then(|file| sys::drop_block_cache(file.as_fd())).map_err(failed)?;
+    }
+    match attribute(&dir, "inflight").as_deref().and_then(|counts| counts.split_ascii_whitespace().nth(1)) {
+        None | Some("0") => Ok(files),
+        Some(_) => Err("a write to it has not returned".into()),
+    }
+}
+
+/// The `dev_t` of a block device.
+fn number_of(path: &Path) -> Option<u64> {
+    fs::metadata(path).ok().filter(|file| file.file_type().is_block_device()).map(|file| file.rdev())
+}
+
+/// A process that may write to one of these devices, as a database or a hypervisor does without claiming it. A
+/// container may know it by another name. Files outside /dev are not looked at: their file system may hang.
+fn writer(numbers: &[u64]) -> Option<String> {
+    let writes = |link: PathBuf| {
+        fs::read_link(&link).is_ok_and(|file| file.starts_with("/dev"))
+            && fs::symlink_metadata(&link).is_ok_and(|link| link.mode() & libc::S_IWUSR != 0)
+            && number_of(&link).is_some_and(|number| numbers.contains(&number))
+    };
+    let is_process = |dir: &PathBuf| dir.file_name().is_some_and(|name| name.as_encoded_bytes()[0].is_ascii_digit());
+    let found =
+        entries("/proc".as_ref()).filter(is_process).find(|process| entries(&process.join("fd")).any(writes))?;
+    Some(found.file_name()?.to_string_lossy().into())
+}
+
+/// A loop device that has one of these as its file. It is no holder of it, and does not claim it.
+fn loop_device_on(numbers: &[u64]) -> Option<PathBuf> {
+    let _turn = lock_listing();
+    let is_it =
+        |file: String| file.starts_with("/dev/") && number_of(file.as_ref()).is_some_and(|it| numbers.contains(&it));
+    entries("/sys/block".as_ref())
+        .find(|dir| attribute(dir, "loop/backing_file").is_some_and(is_it))
+        .map(|dir| node(&dir))
+}
+
+/// Has the kernel given up all SCSI paths of a device? It cannot be opened then, and so not be claimed.
+pub fn is_offline(device: &Path) -> bool {
+    let _turn = lock_listing();
+    let is_dead = |unit: &PathBuf| match attribute(unit, "device/state") {
+        Some(state) => state.ends_with("offline"),
+        None => is_map(unit) || is_mapped_partition(unit),
+    };
+    let units = scan::units(device);
+    !units.is_empty() && units.iter().all(is_dead)
+}
+
+fn is_map(dir: &Path) -> bool {
+    attribute(dir, "dm/uuid").is_some_and(|uuid| uuid.starts_with("mpath-"))
+}
+
+/// Removes all SCSI paths of a device from the kernel, and fails the I/O that they or their map have queued. True if
+/// that is done, and false for an NVMe namespace, which cannot be removed by itself.
+pub fn cut_off(device: &Path) -> bool {
+    let map = {
+        let _turn = lock_listing();
+        scan::units(device).into_iter().find(|unit| is_map(unit))
+    };
+    let paths = || {
+        let _turn = lock_listing();
+        let mut disks = scan::units(device);
+        disks.retain(|unit| !unit.join("dm").exists());
+        // A path that waits for its registration is in no map.
+        let wwid = disks.first().and_then(|disk| attribute(disk, "device/wwid")).filter(|it| multipath::is_unique(it));
+        disks.extend(wwid.iter().flat_map(|wwid| multipath::paths_of(wwid)).map(|path| path.dir().into()));
+        disks
+    };
+    for disk in paths().iter().filter(|disk| disk.join("device/scsi_disk").exists()) {
+        // A device that is offline gets no last SYNCHRONIZE CACHE, which would wait for the dead disk.
+        let _ = fs::write(disk.join("device/state"), "offline");
+        let _ = fs::write(disk.join("device/delete"), "1");
+    }
+    paths().is_empty() && map.is_none_or(|map| stop_queueing(&map))
+}
+
+/// multipathd removes a map that nothing uses, and may let one that stays queue again. So the caller repeats this.
+fn stop_queueing(map: &Path) -> bool {
+    attribute(map, "dm/name").is_none_or(|name| {
+        program::run_tool(&["dmsetup", "message", &name, "0", "fail_if_no_path"], DMSETUP_WITHIN) || !map.exists()
+    })
+}
+
+/// The sectors that were written or discarded on all that `claim` covers, by a copy of `DISKSTATS`.
+pub fn sectors_changed(diskstats: &Path, device: &Path) -> io::Result<u64> {
+    with_siblings(device)?.iter().map(|part| sectors_changed_on(diskstats, part)).sum()
+}
+
+/// 0 if the copy does not list the device.
+fn sectors_changed_on(diskstats: &Path, device: &Path) -> io::Result<u64> {
+    let name = device.file_name().unwrap_or_default();
+    for line in BufReader::new(File::open(diskstats)?).lines() {
+        let line = line?;
+        let field = |index| line.split_ascii_whitespace().nth(index);
+        if field(2).is_some_and(|own| own == name) {
+            return Ok([SECTORS_WRITTEN, SECTORS_DISCARDED]
+                .into_iter()
+                .filter_map(|index| field(index)?.parse::<u64>().ok())
+                .sum());
+        }
+    }
+    Ok(0)
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    /// A loop device, which the kernel detaches when the file is closed. Needs root.
+    pub fn loop_device(test: &str) -> (PathBuf, File) {
+        let image = std::env::temp_dir().join(format!("quorate-{test}-{}", std::process::id()));
+        fs::write(&image, [0; 65536]).unwrap();
+        let attached = loop_device_of(&image);
+        fs::remove_file(image).unwrap();
+        attached
+    }
+
+    fn loop_device_of(image: &Path) -> (PathBuf, File) {
+        let output = Command::new("losetup").args(["--find", "--show"]).arg(image).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let device = PathBuf::from(String::from_utf8(output.stdout).unwrap().trim());
+        let open = File::open(&device).unwrap();
+        assert!(Command::new("losetup").arg("--detach").arg(&device).status().unwrap().success());
+        (device, open)
+    }
+
+    /// A child of another test has a copy of each descriptor until it executes its program.
+    pub fn claim_soon(device: &Path) -> Claim {
+        let until = std::time::Instant::now() + std::time::Duration::from_secs(30);
+        loop {
+            match claim(device) {
+                Ok(claim) => return claim,
+                Err(why) => assert!(std::time::Instant::now() < until, "{why}"),
+            }
+        }
+    }
+
+    #[test]
+    fn writes_and_discards_change_a_disk() {
+        let copy = std::env::temp_dir().join(format!("quorate-diskstats-{}", std::process::id()));
+        fs::write(&copy, "   8      16 sdb 1 1 1 1 1 1 200 1 0 1 1 1 1 30 1 1 1\n").unwrap();
+        let changed = |name| sectors_changed_on(&copy, Path::new(name)).unwrap();
+        assert_eq!([changed("/dev/sdb"), changed("/dev/sd")], [230, 0]);
+        fs::remove_file(&copy).unwrap();
+    }
+
+    #[test]
+    fn a_claim_excludes_the_kernel_s_users_and_needs_the_end_of_all_writers() {
+        let (device, _open) = loop_device("claim");
+        let mount = || File::options().read(true).custom_flags(libc::O_EXCL).open(&device);
+        let mounted = mount().unwrap();
+        assert!(claim(&device).unwrap_err().contains("it is mounted"));
+        drop(mounted);
+        let held = claim_soon(&device);
+        assert_eq!(mount().unwrap_err().raw_os_error(), Some(libc::EBUSY));
+        let numbers = [number_of(&device).unwrap()];
+        assert_eq!(writer(&numbers), None);
+        let _database = File::options().write(true).open(&device).unwrap();
+        drop(held);
+        assert!(writer(&numbers).is_some() && claim(&device).is_err());
+    }
+
+    #[test]
+    fn a_writer_is_found_under_another_name_and_in_a_loop_device() {
+        let (device, _open) = loop_device("alias");
+        let alias = PathBuf::from(format!("/dev/quorate-alias-{}", std::process::id()));
+        let (kind, number) = (rustix::fs::FileType::BlockDevice, number_of(&device).unwrap());
+        rustix::fs::mknodat(rustix::fs::CWD, &alias, kind, rustix::fs::Mode::RWXU, number).unwrap();
+        let container = File::options().write(true).open(&alias);
+        fs::remove_file(&alias).unwrap();
+        assert!(container.is_ok() && claim(&device).unwrap_err().contains("open for writing"));
+        drop(container);
+        let (upper, _open) = loop_device_of(&device);
+        assert_eq!(loop_device_on(&[number]), Some(upper));
+        assert!(claim(&device).is_err() && !is_offline(&device));
+    }
+}
