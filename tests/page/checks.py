@@ -5,7 +5,7 @@ import re
 from selenium.webdriver import Keys
 
 from browser import DESKTOP, PHONE, until
-from machines import SOURCE, golden
+from machines import SOURCE, WWID, golden
 
 CHECKS = []
 check = CHECKS.append
@@ -118,6 +118,21 @@ def heuristics(lab, page):
     page.click("Remove link eth0")
     apply(page, "removed")
     assert COMMENT in lab.node2.source() and "# 14 s" in lab.node2.source()
+
+
+@check
+def data_disks(lab, page):
+    "data disks: add, remove"
+    device, roles = f"wwid:{WWID}3", lambda: [disk["role"] for disk in lab.node3.ask("keys")["disks"]]
+    for machine in lab.node2, lab.node3:
+        machine.attach("sdd", f"{WWID}3")
+    page.click("Add data disk")
+    page.fill("Device", device)
+    apply(page, "added", device)
+    until("two active disks", lambda: roles() == ["active"] * 2)
+    page.click(f"Remove {device}")
+    apply(page, "removed", device)
+    until("one disk", lambda: roles() == ["active"])
 
 
 @check

@@ -4,7 +4,9 @@ import { change } from "./change.js";
 import { EXIT } from "./command.js";
 import { h } from "./dom.js";
 import { COMPILED, SOURCE, diff, read } from "./file.js";
-import { RESOURCES, all, edit, editNode, editService, editText, remove, removeNode } from "./forms.js";
+import {
+    RESOURCES, addDisk, all, diskIds, edit, editNode, editService, editText, remove, removeDisk, removeNode,
+} from "./forms.js";
 import { addNode, repair } from "./setup.js";
 import { button, card, facts, hint, notice, rowButton, state, table } from "./widgets.js";
 
@@ -46,6 +48,14 @@ function nodes(file, cluster) {
         ]];
     });
     return card("Nodes", button("Add node", addNode), table(["Name", "ID", "Address", "Votes", "Actions"], rows));
+}
+
+function dataDisks(file) {
+    const ids = diskIds(file.tables);
+    const rows = all(file.tables, "data").map(({ device }, index) => [device, ids[index], [
+        rowButton("Remove", device, () => removeDisk(device, file, index)),
+    ]]);
+    return card("Data disks", button("Add data disk", () => addDisk(file)), table(["Device", "ID", "Actions"], rows));
 }
 
 function quorumDisk(file) {
@@ -102,6 +112,8 @@ export function configuration({ file, running, boot, error }, cluster) {
     return [
         card(SOURCE, [button("Edit the file", () => editText(file)), button("Update all machines", repair)],
             facts({ "Version": file.tables?.cluster?.version ?? 1, "Active": same(running), "Next boot": same(boot) })),
-        file.tables && [nodes(file, cluster), h("div.halves", quorumDisk(file), heuristics(file)), services(file)],
+        file.tables && [
+            nodes(file, cluster), dataDisks(file), h("div.halves", quorumDisk(file), heuristics(file)), services(file),
+        ],
     ];
 }

@@ -17,6 +17,7 @@ const oneOf = (...names) => ({ control: value => select(names.map(name => [name,
 /** For each table, its fields: key, label, type, help. */
 const FIELDS = {
     "node": [["votes", "Votes", NUMBER, "A node with 0 votes is a member that never decides."]],
+    "data": [["device", "Device", NEEDED, "As wwid:…. Attach it to all nodes first."]],
     "qdisk": [
         ["device", "Device", NEEDED, "A path, wwid:… or lun:N."],
         ["label", "Label", NEEDED],
@@ -92,6 +93,25 @@ export const remove = (title, file, name, index, consequence) => change(title, f
     if (name === "qdisk") delete tables.qdisk;
     else (name === "service" ? tables.service : tables.qdisk.heuristic).splice(index, 1);
 });
+
+/** The ids of the data disks. A table without one follows the table before. */
+export function diskIds(tables) {
+    let id = 0;
+    return all(tables, "data").map(disk => id = disk.id ?? id + 1);
+}
+
+export function addDisk(file) {
+    const { element, write } = form(FIELDS.data);
+    change("Add a data disk", file, element, tables => write(append(tables, "data")));
+}
+
+export function removeDisk(name, file, index) {
+    change(`Remove ${name}`, file, h("p", "Nothing may use it any more, on any node. Its data stays."), tables => {
+        const next = tables.data[index + 1];
+        if (next) next.id = diskIds(tables)[index + 1];
+        tables.data.splice(index, 1);
+    });
+}
 
 /** The default votes of a quorum disk follow those of the nodes, but it keeps the votes that it was formatted with. */
 function pinVotes(tables, qdisk) {
