@@ -66,6 +66,11 @@ pub fn admit(binary: &Path, directory: &Path, coordinator: u8, joiner: u8) -> Re
     Ok(())
 }
 
+/// Makes a node leave its cluster.
+pub fn leave(binary: &Path, directory: &Path, id: u8) -> Result<()> {
+    process::output(with_socket(binary, "leave", directory, id).arg("--yes")).map(drop)
+}
+
 fn with_socket(binary: &Path, verb: &str, directory: &Path, id: u8) -> Command {
     let mut command = Command::new(binary);
     command.args([verb, "--socket"]).arg(directory.join(format!("{id}.socket")));

@@ -107,6 +107,16 @@ impl Cluster {
         self.node(id).kill()
     }
 
+    /// Lets a node leave in good order, and waits for the end of its process.
+    pub fn leave(&mut self, id: u8) -> Result<()> {
+        match &self.contestant.program {
+            Program::Quorate(binary) => agent::leave(binary, &self.directory, id)?,
+            _ => self.node(id).signal(Signal::TERM)?,
+        }
+        let has_ended = || self.node(id).poll().map(|()| (!self.node(id).is_running()).then_some(()));
+        quorate_lab::wait::until("a node to leave", std::time::Duration::from_secs(60), has_ended)
+    }
+
     /// Kills all nodes, none of which sees another one fail.
     pub fn power_off(&mut self) -> Result<()> {
         self.nodes.iter().try_for_each(|node| node.signal(Signal::STOP))?;

@@ -41,6 +41,8 @@ pub fn run(bench: &Compare, contestants: &[Contestant], report: &mut Report) -> 
             for round in clusters.chunks_mut(contestants.len()) {
                 round.iter_mut().try_for_each(|one| one.fail(one.member(first + 1)?, Fault::Killed))?;
                 measure("one restarts at once", round)?;
+                round.iter_mut().try_for_each(|one| one.leave(one.member(first + 2)?))?;
+                measure("one leaves and starts again", round)?;
             }
 
             clusters.iter_mut().try_for_each(Cluster::power_off)?;
