@@ -8,7 +8,7 @@ use argh::FromArgs;
 use quorate::base::{ClusterId, mac};
 use quorate::cli::disk::qdisk::{FormatCommand, Wanted, format};
 use quorate::config::build::LAB_TIMING;
-use quorate::config::{Cluster, TIMING, Timing, Workload, check, defaults};
+use quorate::config::{Cluster, DataDisk, TIMING, Timing, Workload, check, defaults};
 use quorate_guest::writer;
 use xtask::build;
 use xtask::config::{Source, blob};
@@ -112,6 +112,19 @@ impl Config {
         if let Some(disk) = self.cluster.data.first_mut() {
             disk.device = device.try_into().expect("a device's name is short");
         }
+        self
+    }
+
+    /// Adds a data disk.
+    pub fn with_second_disk(mut self, device: &str) -> Self {
+        let device = device.try_into().expect("a device's name is short");
+        self.cluster.data.push(DataDisk { device, id: None }).expect("there is room for a second disk");
+        self
+    }
+
+    /// Raises the version by this much.
+    pub fn later(mut self, versions: u32) -> Self {
+        self.cluster.version += versions;
         self
     }
 

@@ -82,6 +82,8 @@ const IN_VMS: &[(&str, When, &str)] = &[
     ("vm::setup-mistakes", Full, "setup-mistakes --suite bookworm"),
     ("vm::operations", Full, "operations --suite bookworm"),
     ("vm::networks", Full, "networks --suite bookworm"),
+    ("vm::growth", Full, "growth"),
+    ("vm::new-disk-on-nvmet", Full, "new-disk --target nvmet"),
     ("vm::own-card", Full, "own-card"),
     ("vm::open-iscsi", Full, "open-iscsi"),
     ("vm::like-rhel", Full, "like-rhel"),

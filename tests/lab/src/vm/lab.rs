@@ -421,16 +421,26 @@ impl Lab {
 
     /// The keys on the data disk, read with sg_persist or nvme-cli on another initiator.
     pub fn listed_keys(&self) -> Result<String> {
+        self.listed_keys_on(Which::Data)
+    }
+
+    /// The keys on a LUN, as numbers.
+    pub fn keys_on(&self, which: Which) -> Result<Vec<u64>> {
+        Ok(hex(&self.listed_keys_on(which)?))
+    }
+
+    fn listed_keys_on(&self, which: Which) -> Result<String> {
+        let device = ["$data", "$qdisk"][which.number()];
         match self.target.kind {
-            Kind::Nvmet => nvmet::listings(&self.observe(nvmet::REPORT)?).map(|[keys, _]| keys),
-            _ => self.observe("sg_persist --no-inquiry --in --read-keys $data"),
+            Kind::Nvmet => nvmet::listings(&self.observe(&nvmet::report(which.number()))?).map(|[keys, _]| keys),
+            _ => self.observe(&format!("sg_persist --no-inquiry --in --read-keys {device}")),
         }
     }
 
     /// The reservation of the data disk, read with sg_persist or nvme-cli on another initiator.
     pub fn listed_reservation(&self) -> Result<String> {
         match self.target.kind {
-            Kind::Nvmet => nvmet::listings(&self.observe(nvmet::REPORT)?).map(|[_, reservation]| reservation),
+            Kind::Nvmet => nvmet::listings(&self.observe(&nvmet::report(0))?).map(|[_, reservation]| reservation),
             _ => self.observe("sg_persist --no-inquiry --in --read-reservation $data"),
         }
     }
@@ -542,7 +552,7 @@ impl Machines for Lab {
     }
 
     fn keys(&self) -> Result<Vec<u64>> {
-        Ok(hex(&self.listed_keys()?))
+        self.keys_on(Which::Data)
     }
 
     fn holder(&self) -> Result<u64> {

@@ -9,6 +9,7 @@ mod input;
 mod late_write;
 mod lio;
 mod multipath;
+mod new_disk;
 mod outage;
 mod pr;
 mod qdisk;
@@ -186,6 +187,18 @@ pub const SCENARIOS: &[Scenario] = &[
         run: setup::guest::kvm_hosts,
     },
     Scenario { name: "nfs", what: "an NFS server whose client holds locks", trials: Vec::new, run: setup::guest::nfs },
+    Scenario {
+        name: "growth",
+        what: "an upgrade without a reboot; disks that come, go and die",
+        trials: Vec::new,
+        run: setup::guest::growth,
+    },
+    Scenario {
+        name: "new-disk",
+        what: "a second data disk is added, fenced and removed",
+        trials: Vec::new,
+        run: new_disk::run,
+    },
     Scenario {
         name: "services",
         what: "Apache on two nodes with every kind of fault",

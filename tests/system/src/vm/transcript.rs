@@ -6,6 +6,8 @@
 //! - `=` and one that must also print the same on all;
 //! - `?` and a shell command that is repeated until it succeeds;
 //! - `:` and an action of the hypervisor, or `reboot`, which returns when the shell is back.
+//!
+//! `0#` runs a command on the machine of the target.
 
 use std::time::Duration;
 
@@ -50,6 +52,7 @@ fn play(story: &Story, lab: &Lab, line: &str) -> Result<()> {
         (":", "unplug") => ids.try_for_each(|id| lab.unplug_disk(id, Which::Data)),
         (":", "plug") => ids.try_for_each(|id| lab.plug_disk(id, Which::Data)),
         ("?", _) => ids.try_for_each(|id| shell::wait_for(&shell::socket(lab, id), command, DONE_WITHIN)),
+        ("#", _) if nodes == "0" => lab.lio()?.shell(command),
         ("#", _) => run_on(story, lab, ids, command).map(drop),
         ("=", _) => {
             let printed = run_on(story, lab, ids, command)?;

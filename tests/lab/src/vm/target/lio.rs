@@ -73,7 +73,8 @@ impl Lio<'_> {
         self.0.wait_ready(in_vm::READY_WITHIN)
     }
 
-    fn shell(&self, line: &str) -> Result<()> {
+    /// Runs a command there. `add_lun N MIB` exports a disk in memory, and `remove_lun N` takes it away.
+    pub fn shell(&self, line: &str) -> Result<()> {
         self.0.command(line, ANSWER_WITHIN).map(drop)
     }
 }
@@ -136,6 +137,14 @@ echo 1 > $group/attrib/generate_node_acls
 echo 1 > $group/attrib/cache_dynamic_acls
 mkdir $group/np/0.0.0.0:3260
 echo 1 > $group/enable
+add_lun() {
+    store=$target/core/rd_mcp_0/more$1
+    mkdir -p $store $group/lun/lun_$1 && echo rd_pages=$(($2 * 256)) > $store/control && echo 1 > $store/enable &&
+        printf 'beef%04d' $1 > $store/wwn/vpd_unit_serial && ln -s $store $group/lun/lun_$1/store
+}
+remove_lun() {
+    rm $group/lun/lun_$1/store && rmdir $group/lun/lun_$1
+}
 "#;
     script
 }

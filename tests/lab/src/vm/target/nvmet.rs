@@ -14,8 +14,6 @@ use crate::vm::qemu::Vm;
 
 /// Reservations came with Linux 6.13.
 const SUITE: &str = "trixie-backports";
-/// Lists the registrations on a guest that has nvme-cli.
-pub const REPORT: &str = "/usr/sbin/nvme resv-report /dev/nvme0n1 -n 1 -e -o json | tr -d ' \\n'; echo";
 
 /// Runs before a guest's init. The kernel passes `port` and `hosts` on from its command line.
 const CONNECT: &str = r#"#!/bin/busybox sh
@@ -89,6 +87,11 @@ pub fn attach(vm: &mut Vm, target: &Target, hosts: &[u8]) {
     vm.add(&["-netdev", "user,id=storage,ipv6=off", "-device", "virtio-net-pci,netdev=storage,addr=0x10"]);
 }
 
+/// The command that lists the registrations of a LUN, on a guest that has nvme-cli.
+pub fn report(lun: usize) -> String {
+    format!("/usr/sbin/nvme resv-report /dev/nvme0n{0} -n {0} -e -o json | tr -d ' \\n'; echo", lun + 1)
+}
+
 #[derive(Deserialize)]
 struct Report {
     rtype: u8,
@@ -102,7 +105,7 @@ struct Registrant {
     hostid: String,
 }
 
-/// The keys and the reservation in the output of [`REPORT`], in the words of sg_persist.
+/// The keys and the reservation in the output of [`report`], in the words of sg_persist.
 pub fn listings(json: &str) -> Result<[String; 2]> {
     let report: Report = serde_json::from_str(json).with_context(|| format!("nvme resv-report said {json}"))?;
     let line = |one: &Registrant| format!("\n    {:#x} of host {}", one.rkey, one.hostid);

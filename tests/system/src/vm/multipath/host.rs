@@ -34,17 +34,19 @@ const MODULES: [&str; 5] = ["crc32c_generic", "iscsi_tcp", "scsi_dh_alua", "dm_m
 /// The C library loads it to cancel a thread.
 const UNWINDER: &str = "lib/x86_64-linux-gnu/libgcc_s.so.1";
 
-/// Writes the initramfs of the guests.
-pub fn image(place: &Place<'_>, target: &Target, config: &Config) -> Result<PathBuf> {
+/// Writes the initramfs of the guests, with these configurations in /etc/quorate.
+pub fn image(place: &Place<'_>, target: &Target, configs: &[(&str, Config)]) -> Result<PathBuf> {
     let tree = apt::unpack("multipath-tools", &PACKAGES.split_whitespace().collect::<Vec<_>>())?;
-    let (blob, initrd) = (place.run.file("config"), place.run.file("node.cpio"));
-    fs::write(&blob, config.blob()?)?;
-    let mut extras = config
-        .add_needs_to(Extras::default())?
+    let initrd = place.run.file("node.cpio");
+    let mut extras = Extras::default()
         .with_programs_of(&tree, &PROGRAMS.split_whitespace().collect::<Vec<_>>())?
         .with_program(UNWINDER, &Path::new("/").join(UNWINDER))
-        .with_program("bin/quorate", &build::binary()?)
-        .with_file("etc/quorate/config", 0o600, &blob);
+        .with_program("bin/quorate", &build::binary()?);
+    for (name, config) in configs {
+        fs::write(place.run.file(name), config.blob()?)?;
+        extras = extras.with_file(&format!("etc/quorate/{name}"), 0o600, &place.run.file(name));
+    }
+    extras = configs[0].1.add_needs_to(extras)?;
     for rule in RULES.split_whitespace().map(|name| format!("lib/udev/rules.d/{name}.rules")) {
         extras = extras.with_file(&format!("usr/{rule}"), 0o644, &tree.join(rule));
     }
@@ -61,7 +63,7 @@ pub struct Host {
     pub id: u8,
     pub node: Node,
     pub relays: [Relay; 2],
-    luns: usize,
+    luns: Cell<usize>,
     log: PathBuf,
     /// The length of the log when the agent was started.
     started: Cell<u64>,
@@ -80,7 +82,7 @@ impl Host {
         vm.boot()?;
         let relays = [Relay::start(&target.portal)?, Relay::start(&target.portal)?];
         relays.iter().for_each(|relay| relay.count_only(target.luns[0].number));
-        let (node, luns) = (Node::new(vm, Guest::Toolbox), target.luns.len());
+        let (node, luns) = (Node::new(vm, Guest::Toolbox), Cell::new(target.luns.len()));
         Ok(Self { id, node, relays, luns, log, started: Cell::new(0), logins: Cell::new(0) })
     }
 
@@ -117,7 +119,14 @@ impl Host {
 
     /// Waits until each map has this many working paths.
     pub fn await_paths(&self, count: usize) -> Result<()> {
-        self.run(&format!("await_paths {}", count * self.luns)).map(drop)
+        self.run(&format!("await_paths {}", count * self.luns.get())).map(drop)
+    }
+
+    /// Finds a LUN that is new at the target, and waits for its map.
+    pub fn find_new_lun(&self) -> Result<()> {
+        self.luns.set(self.luns.get() + 1);
+        self.run("iscsiadm -m session --rescan && udevadm settle")?;
+        self.await_paths(2)
     }
 
     pub fn start_agent(&self) -> Result<()> {

@@ -12,7 +12,7 @@ use quorate_lab::story::Story;
 use quorate_lab::vm::qemu::Accelerator;
 use quorate_lab::vm::relay::Path;
 use quorate_lab::vm::switch::Switch;
-use quorate_lab::vm::target::{DATA_BYTES, Layout, Place, Target};
+use quorate_lab::vm::target::{DATA_BYTES, Layout, Lio, Place, Target};
 use quorate_lab::watch::RESETS;
 use xtask::board::Board;
 use xtask::image::kernel::Kernel;
@@ -25,6 +25,8 @@ use host::{Host, REFUSED, WORKS};
 /// Slower than the agent's patience with a path.
 const SLOW: Path = Path::Slow(Duration::from_millis(1200));
 const BOTH: [usize; 2] = [0, 1];
+/// The LUN of the disk that comes and goes.
+const NEW_LUN: u8 = 7;
 /// Messages of the agent and its writer.
 const COMMITTED: &str = " committed";
 const ACTIVE: &str = " is active";
@@ -70,10 +72,16 @@ pub fn run(run: &Run, story: &mut Story, layout: Layout) -> Result<()> {
     let config = Config::load("two-node")?.with_writer()?;
     let (config, _) = run.target.suit(config.with_data_device(&data).with_qdisk_device(&qdisk));
     target.qdisk.in_file(&files.file("qdisk.partition"), |file| config.format_qdisk(file, &["--adopt"]))?;
-    let initrd = host::image(&place, &target, &config)?;
+    let more = config.clone().with_second_disk(&format!("lun:{NEW_LUN}")).later(1);
+    let configs = [("config", config.clone()), ("more", more), ("fewer", config.later(2))];
+    let initrd = host::image(&place, &target, &configs)?;
     let _switch = Switch::start(&files, &[1, 2])?;
     let hosts = [Host::boot(1, &place, &target, &initrd)?, Host::boot(2, &place, &target, &initrd)?];
-    let done = rounds(story, &hosts, run.rounds, layout);
+    let done = rounds(story, &hosts, run.rounds, layout).and_then(|()| match target.lio() {
+        Ok(lio) => new_disk(story, &hosts, &lio),
+        // The others cannot export a further LUN.
+        Err(_) => Ok(()),
+    });
     if run.keep {
         println!("{done:?}\nthe VMs keep running until Enter is pressed");
         std::io::stdin().read_line(&mut String::new())?;
@@ -118,6 +126,31 @@ fn rounds(story: &mut Story, hosts: &[Host; 2], rounds: u32, layout: Layout) -> 
         })?;
     }
     Ok(())
+}
+
+/// A LUN whose map exists already becomes a data disk. The victim's next agent has the configuration without it.
+fn new_disk(story: &mut Story, hosts: &[Host; 2], lio: &Lio<'_>) -> Result<()> {
+    let [survivor, victim] = hosts;
+    let has_keys = |count: &str| survivor.run(&format!("quorate pr keys lun:{NEW_LUN} | grep '{count} registered'"));
+    story.step("a LUN with two paths is added", |story| {
+        lio.shell(&format!("add_lun {NEW_LUN} 8"))?;
+        hosts.iter().try_for_each(Host::find_new_lun)?;
+        story.saw(survivor.run("quorate config apply /etc/quorate/more --yes")?);
+        has_keys("4").and_then(|_| mend(hosts))
+    })?;
+    story.step("a node is fenced on both disks while a path is cut", |story| {
+        fence(story, survivor, victim, 0, Fault::Cut)?;
+        has_keys("2")?;
+        victim.await_paths(2)?;
+        victim.start_agent()?;
+        victim.wait_for_line(WRITES, 0)?;
+        mend(hosts).and_then(|()| has_keys("4")).map(drop)
+    })?;
+    story.step("the LUN is removed, and keeps no key", |story| {
+        story.saw(survivor.run("quorate config apply /etc/quorate/fewer --yes")?);
+        survivor.run(&format!("until quorate pr keys lun:{NEW_LUN} | grep 'NO registered'; do sleep 0.5; done"))?;
+        mend(hosts)
+    })
 }
 
 /// Ends all faults, and waits until all paths carry writes.

@@ -20,6 +20,7 @@ pub(super) const WITH_ISCSI: System = ("iscsi", "open-iscsi lvm2 xfsprogs kexec-
 const WITH_NETWORKS: System = ("networks", "ifenslave bridge-utils network-manager corosync qemu-utils");
 const LIKE_RHEL: System = ("like-rhel", "open-iscsi lvm2 xfsprogs dracut network-manager firewalld rpm");
 const WITH_NFS: System = ("nfs", "open-iscsi lvm2 e2fsprogs nfs-kernel-server resource-agents iptables python3");
+const WITH_VOLUMES: System = ("shared-volumes", "open-iscsi lvm2-lockd python3");
 /// The smallest xfs has 300 MiB.
 const DISK_BYTES: u64 = 400 << 20;
 
@@ -69,6 +70,17 @@ pub fn nfs(run: &Run, story: &mut Story) -> Result<()> {
     )
 }
 
+/// Three nodes with GFS2 and a service get a new version, and gain and lose disks.
+pub fn growth(run: &Run, story: &mut Story) -> Result<()> {
+    play(run, story, WITH_VOLUMES, &deb::package()?, include_str!("guest/growth.txt"))
+}
+
+/// Adds the applications, and a quick way to make an initramfs.
+fn add_growth_files(tree: &Tree) -> Result<()> {
+    tree.add_file("root/update-initramfs", 0o755, include_str!("update-initramfs.sh"))?;
+    tree.add_file("usr/local/bin/records", 0o755, include_str!("guest/records.py"))
+}
+
 /// Adds the client, and the listings of the page.
 fn add_nfs_files(tree: &Tree) -> Result<()> {
     let page = fs_err::read_to_string(paths::workspace().join("docs/guide/nfs.md"))?;
@@ -85,6 +97,7 @@ fn play(run: &Run, story: &mut Story, system: System, package: &Path, steps: &st
         let tree = Tree::with_second_shell(&run.suite, system.0, &stock(system.1), &files)?;
         tree.run("rm -f /etc/systemd/system/*.wants/corosync* /etc/systemd/system/*.wants/NetworkManager*")?;
         (system == WITH_NFS).then(|| add_nfs_files(&tree)).transpose()?;
+        (system == WITH_VOLUMES).then(|| add_growth_files(&tree)).transpose()?;
         into_disk(tree, package, &files)
     })?);
     let options = LabOptions { board: BOARD.into(), data_bytes: DISK_BYTES, installed, ..run.options(3, None) };

@@ -119,6 +119,27 @@ iscsi() {
 	udevadm wait /dev/sda
 }
 
+# Prints the name of the target's LUN $1 for the configuration.
+wwid() {
+	echo "wwid:$(cat /sys/class/scsi_disk/*:0:0:$1/device/wwid)"
+}
+
+# Finds the target's new LUNs, of which $1 is the last.
+rescan() {
+	iscsiadm -m session --rescan
+	udevadm wait /dev/disk/by-path/*-lun-0 "$(echo /dev/disk/by-path/*-lun-0 | sed "s/0$/$1/")"
+}
+
+# Adds these LUNs to the configuration file.
+add_disks() {
+	for lun; do printf '[[data]]\nid = %s\ndevice = "%s"\n' $((lun + 1)) "$(wwid "$lun")"; done >>/etc/quorate/cluster.toml
+}
+
+# Deletes LUN $1 from it.
+remove_disk() {
+	sed -zi "s/\[\[data\]\]\nid = $(($1 + 1))\n[^\n]*\n//" /etc/quorate/cluster.toml
+}
+
 # Gives the first name of a SCSI disk to a stranger.
 take_sda() {
 	modprobe scsi_debug
