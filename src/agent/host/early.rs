@@ -108,7 +108,7 @@ fn is_joining(name: &str) -> bool {
 }
 
 fn is_leaving(name: &str) -> bool {
-    let reply = Client::new(Some(name)).poll::<Left>(SocketQuery::Left);
+    let reply = Client::new(Some(name)).query::<Left>(SocketQuery::Left);
     reply.is_ok_and(|reply| reply.state != State::Failed && reply.value.is_none_or(|left| left.exits))
 }
 
