@@ -1,24 +1,21 @@
-//! The data disks of this machine, as the core has them: a thread for each, and the withdrawal of those that go.
+//! The data disks of this machine, as the core has them: a thread for each.
 
 use std::io;
+use std::sync::Arc;
 use std::task::Context;
 
 use super::devices;
-use super::disks::{PrDone, PrJob, PrThread, start_target};
+use super::disks::{PrDone, PrJob, PrThread, Wwid, start_target};
 use super::multipath::Multipath;
-use crate::agent::worker::Worker;
+use super::withdrawer::{Disk, Request, Withdrawer};
 use crate::base::limits::DATA_DISKS_MAX;
-use crate::base::{ConfigStamp, DiskSet, NodeId};
+use crate::base::{DiskSet, NodeId, Text};
 use crate::cluster::Node;
-use crate::cluster::event::{DiskRole, Withdrawals};
+use crate::cluster::event::DiskRole;
 use crate::config::Cluster;
-use crate::drv::disk::claim::{self, Claim};
-use crate::drv::os::boot::DeviceName;
+use crate::drv::disk::claim::Claim;
 use crate::scsi::paths::PathCount;
 use crate::ui::snapshot::DiskInfo;
-
-/// Interval between attempts to withdraw a disk, and between looks for one that has come back as another device.
-const WITHDRAW_MS: u64 = 1_000;
 
 /// The disks, by their indices.
 pub struct DataDisks {
@@ -28,33 +25,12 @@ pub struct DataDisks {
     infos: [DiskInfo; DATA_DISKS_MAX],
     present: DiskSet,
     active: DiskSet,
+    /// The disk on which this agent has registered. A name may lead to another one later.
+    wwids: [Option<Wwid>; DATA_DISKS_MAX],
     /// The claims on the disks of an earlier agent in this boot. They last until the gate opens.
-    inherited: Vec<Claim>,
-    /// Started when it is first needed.
-    withdrawer: Option<Worker<Job, Done>>,
-    /// The last job that the withdrawer was given, and when.
-    last_request: Request,
-    last_request_ms: u64,
-}
-
-/// The disks to withdraw, and the configuration whose indices they have.
-#[derive(Clone, Copy, PartialEq, Eq, Default)]
-struct Request {
-    config: ConfigStamp,
-    withdrawals: Withdrawals,
-}
-
-struct Job {
-    request: Request,
-    names: Vec<(usize, String)>,
-    /// The kernel would refuse a second claim on these disks.
-    inherited: Vec<Claim>,
-}
-
-struct Done {
-    request: Request,
-    /// For each disk, why it is not withdrawn.
-    results: Vec<(usize, Result<(), String>)>,
+    inherited: Vec<Arc<Claim>>,
+    /// For the disks that are removed, and for those that are cut off. That ends the hang of a removal on a dead disk.
+    withdrawers: [Withdrawer; 2],
 }
 
 impl DataDisks {
@@ -65,10 +41,9 @@ impl DataDisks {
             infos: core::array::from_fn(|_| DiskInfo::default()),
             present: DiskSet::EMPTY,
             active: DiskSet::EMPTY,
-            inherited,
-            withdrawer: None,
-            last_request: Request::default(),
-            last_request_ms: 0,
+            wwids: [const { None }; _],
+            inherited: inherited.into_iter().map(Arc::new).collect(),
+            withdrawers: [Withdrawer::new(false), Withdrawer::new(true)],
         })
     }
 
@@ -84,6 +59,7 @@ impl DataDisks {
                 let thread = started.inspect_err(|error| log::error!("data disk {name}: no thread: {error}")).ok();
                 self.threads[index] = Some((checksum, thread));
                 self.infos[index] = DiskInfo { device: name.try_into().unwrap_or_default(), ..DiskInfo::default() };
+                self.wwids[index] = None;
                 self.active.set(index, false);
             }
         }
@@ -114,13 +90,16 @@ impl DataDisks {
 
     /// The result of a disk's command, if it has returned.
     pub fn collect(&mut self, index: usize) -> Option<PrDone> {
-        self.thread(index)?.collect().inspect(|done| self.infos[index].paths = done.paths)
+        let mut done = self.thread(index)?.collect()?;
+        self.infos[index].paths = done.paths;
+        self.wwids[index] = done.registered_on.take().or(self.wwids[index].take());
+        Some(done)
     }
 
     /// Has a thread a result? If not, they wake the task when they have.
     pub fn poll(&self, cx: &mut Context<'_>) -> bool {
         let threads = self.present.iter().filter_map(|index| self.thread(index));
-        let withdrawn = self.withdrawer.as_ref().is_some_and(|worker| worker.poll_done(cx).is_ready());
+        let withdrawn = self.withdrawers.iter().any(|withdrawer| withdrawer.poll(cx));
         threads.fold(withdrawn, |ready, thread| thread.poll_done(cx).is_ready() || ready)
     }
 
@@ -141,41 +120,27 @@ impl DataDisks {
 
     /// Withdraws the disks that the core names, and gives the others back. Returns news for `Event::Withdrawn`.
     pub fn withdraw(&mut self, now_ms: u64, node: &Node, is_emulated: bool) -> Option<DiskSet> {
-        let wanted = Request { config: node.configs_of(node.id()).0, withdrawals: node.withdrawals() };
-        let (last, last_ms) = (self.last_request, self.last_request_ms);
+        let (config, wanted) = (node.configs_of(node.id()).0, node.withdrawals());
         if is_emulated {
-            return Some(wanted.withdrawals.disks).filter(|disks| *disks != node.withdrawn());
+            return Some(wanted.disks).filter(|disks| *disks != node.withdrawn());
         }
-        let done = self.withdrawer.as_ref().and_then(Worker::collect).filter(|done| done.request == wanted);
-        let is_unfinished = !node.withdrawn().union(wanted.withdrawals.disks).is_empty();
-        let is_new = wanted != last && !(wanted.withdrawals.disks.is_empty() && last.withdrawals.disks.is_empty());
-        if is_new || (is_unfinished && now_ms >= last_ms + WITHDRAW_MS) {
-            self.ask(wanted, now_ms);
-        }
-        let mut withdrawn = DiskSet::EMPTY;
-        for (index, result) in done?.results {
-            withdrawn.set(index, result.is_ok());
-            let (info, user) = (&mut self.infos[index], result.err().map(crate::base::Text::written));
-            if let Some(user) = user.filter(|_| user != info.user) {
-                log::warn!("data disk {} cannot go yet: {user}", info.device);
+        let (mut withdrawn, shares) = (DiskSet::EMPTY, [wanted.disks.without(wanted.cut_off), wanted.cut_off]);
+        for (withdrawer, disks) in self.withdrawers.iter_mut().zip(shares) {
+            let disk = |index: usize| Disk {
+                index,
+                name: self.infos[index].device.as_str().into(),
+                wwid: self.wwids[index].clone(),
+            };
+            for (index, result) in withdrawer.turn(now_ms, Request { config, disks }, disk, &self.inherited) {
+                let (info, user) = (&mut self.infos[index], result.err().map(Text::written));
+                if let Some(user) = user.filter(|_| user != info.user) {
+                    log::warn!("data disk {} cannot go yet: {user}", info.device);
+                }
+                info.user = user;
             }
-            info.user = user;
+            withdrawn = withdrawn.union(withdrawer.withdrawn());
         }
         Some(withdrawn).filter(|disks| *disks != node.withdrawn())
-    }
-
-    fn ask(&mut self, request: Request, now_ms: u64) {
-        if self.withdrawer.is_none() {
-            let mut claims = Vec::new();
-            let started = Worker::start_ordinary("withdraw", move |job| withdraw(job, &mut claims));
-            self.withdrawer = started.inspect_err(|error| log::error!("cannot withdraw a data disk: {error}")).ok();
-        }
-        let names =
-            request.withdrawals.disks.iter().map(|index| (index, self.infos[index].device.as_str().into())).collect();
-        let job = Job { request, names, inherited: self.inherited.clone() };
-        if self.withdrawer.as_ref().is_none_or(|worker| worker.submit(job).is_ok()) {
-            (self.last_request, self.last_request_ms) = (request, now_ms);
-        }
     }
 }
 
@@ -184,57 +149,10 @@ fn start(index: usize, name: &str, cluster: &Cluster, node: NodeId, emulate: Opt
     start_target(index, devices::target_opener(cluster, name, node, emulate), multipath)
 }
 
-/// Runs on the withdrawer's thread, which keeps the claims on the devices that the names lead to now.
-fn withdraw(Job { request, names, inherited }: Job, claims: &mut Vec<Claim>) -> Done {
-    let before = [std::mem::take(claims), inherited].concat();
-    let mut one = |index: usize, name: &str| {
-        let found = claim::find_also_without_paths(name).map_err(|error| error.to_string());
-        let Some(device) = found? else { return Ok(()) };
-        // Any other kind of name may lead to a healthy disk by now.
-        let is_dead = || matches!(DeviceName::of(name), DeviceName::Wwid(..)) || claim::is_offline(&device);
-        if !(request.withdrawals.cut_off.contains(index) && is_dead() && claim::cut_off(&device)) {
-            let held = before.iter().find(|claim| claim.is_on(&device)).cloned();
-            claims.push(held.map_or_else(|| claim::claim(&device), Ok)?);
-        }
-        Ok(())
-    };
-    Done { request, results: names.iter().map(|(index, name)| (*index, one(*index, name))).collect() }
-}
-
 #[cfg(test)]
 impl DataDisks {
     /// Gives the first disk this thread.
     pub fn pretend(&mut self, thread: PrThread) {
         self.threads[0] = Some((1, Some(thread)));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::fs::{self, File};
-    use std::os::unix::fs::{OpenOptionsExt, symlink};
-    use std::path::Path;
-
-    use super::*;
-    use crate::drv::disk::claim::tests::{claim_soon, loop_device};
-
-    /// Needs root for its loop devices.
-    #[test]
-    fn a_withdrawal_takes_over_an_inherited_claim_and_follows_the_name() {
-        let [(first, _first), (second, _second)] = ["withdraw-1", "withdraw-2"].map(loop_device);
-        let name = std::env::temp_dir().join(format!("quorate-withdrawn-{}", std::process::id()));
-        let mount = |device: &Path| File::options().read(true).custom_flags(libc::O_EXCL).open(device);
-        let mut claims = Vec::new();
-        let mut is_withdrawn = |device: &Path, inherited| {
-            symlink(device, &name).unwrap();
-            let job = Job { request: Request::default(), names: vec![(0, name.display().to_string())], inherited };
-            let done = withdraw(job, &mut claims);
-            fs::remove_file(&name).unwrap();
-            done.results[0].1.is_ok()
-        };
-        assert!(is_withdrawn(&first, vec![claim_soon(&first)]) && is_withdrawn(&first, Vec::new()));
-        assert!(mount(&first).is_err());
-        let _mounted = mount(&second).unwrap();
-        assert!(!is_withdrawn(&second, Vec::new()), "the disk has come back as another device");
     }
 }

@@ -86,7 +86,12 @@ pub struct PrDone {
     pub outcome: PrOutcome,
     /// The disk's paths after the command.
     pub paths: PathCount,
+    /// After a REGISTER that has succeeded, the `wwid:` name of the disk.
+    pub registered_on: Option<Wwid>,
 }
+
+/// A `wwid:` name. One that is too long for this is not unique either.
+pub type Wwid = heapless::String<48>;
 
 /// The quorum disk's thread.
 pub type QdiskThread = Worker<QdiskJob, QdiskDone>;
@@ -115,7 +120,9 @@ pub fn start_target(
         let outcome = multipath.command(command, not_after_ms, || directly().outcome);
         // An open map cannot be removed.
         device.take_if(|_| multipath.has_map());
-        PrDone { op, outcome, paths: multipath.count() }
+        let has_registered = matches!(command, PrCommand::Register { .. }) && outcome.is_ok();
+        let registered_on = multipath.wwid().filter(|_| has_registered).and_then(|wwid| wwid.try_into().ok());
+        PrDone { op, outcome, paths: multipath.count(), registered_on }
     })
 }
 
@@ -161,7 +168,7 @@ fn run_target(
     if matches!(outcome, Err(PrError::Transport | PrError::NoUnit)) {
         *device = None;
     }
-    PrDone { op: job.op, outcome, paths: PathCount::default() }
+    PrDone { op: job.op, outcome, paths: PathCount::default(), registered_on: None }
 }
 
 fn open<'a, D: ?Sized>(device: &'a mut Option<Box<D>>, opener: &mut Opener<D>) -> io::Result<&'a mut D> {

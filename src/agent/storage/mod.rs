@@ -4,3 +4,4 @@ pub(crate) mod data_disks;
 pub(crate) mod devices;
 pub(crate) mod disks;
 pub(super) mod multipath;
+mod withdrawer;

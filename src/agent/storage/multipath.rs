@@ -107,6 +107,11 @@ impl Multipath {
         PathCount { in_use, known: self.most_in_use.max(paths().count() as u8) }
     }
 
+    /// The `wwid:` name of the disk that the configured name has led to first.
+    pub fn wwid(&self) -> Option<&str> {
+        self.identity.wwid()
+    }
+
     /// Has it taken over?
     pub fn has_map(&self) -> bool {
         self.map.is_some()

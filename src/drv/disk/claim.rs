@@ -8,12 +8,10 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::os::fd::AsFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use super::multipath::{self, lock_listing};
-use super::scan;
-use super::wwid::{attribute, entries};
+use super::wwid::{self, DISKS, attribute, entries};
 use crate::disk::header::MAGIC;
 use crate::drv::os::boot::{self, DeviceName};
 use crate::drv::os::program;
@@ -29,11 +27,11 @@ const SECTORS_DISCARDED: usize = 16;
 /// The time limit of dmsetup.
 const DMSETUP_WITHIN: Duration = Duration::from_secs(10);
 
-/// Keeps a disk unused until it and its clones are dropped.
-#[derive(Debug, Clone)]
+/// Keeps a disk unused until it is dropped.
+#[derive(Debug)]
 pub struct Claim {
     device: PathBuf,
-    _files: Arc<[File]>,
+    _files: Vec<File>,
 }
 
 impl Claim {
@@ -52,12 +50,22 @@ pub fn find(name: &str) -> io::Result<Option<PathBuf>> {
 
 /// Like [`find`], but also finds the map of a `wwid:` name that has no path left. It may be mounted, and queue writes.
 pub fn find_also_without_paths(name: &str) -> io::Result<Option<PathBuf>> {
-    let (None, DeviceName::Wwid(wwid, _)) = (find(name)?, DeviceName::of(name)) else { return find(name) };
+    Ok(find(name)?.or_else(|| unique_wwid(name).and_then(map_of).map(|dir| node(&dir))))
+}
+
+/// The name of the whole disk, if this is a `wwid:` name that no other disk can have.
+pub fn unique_wwid(name: &str) -> Option<&str> {
+    let DeviceName::Wwid(wwid, _) = DeviceName::of(name) else { return None };
+    wwid.strip_prefix("wwid:").is_some_and(multipath::is_unique).then_some(wwid)
+}
+
+/// The directory of the multipath map of a unique WWID.
+fn map_of(wwid: &str) -> Option<PathBuf> {
     // multipathd writes a digit in place of `naa.` or `eui.`.
     let digits = wwid.split_once('.').map(|(_, digits)| digits);
     let is_it = |uuid: String| uuid.strip_prefix("mpath-").is_some_and(|id| id.get(1..) == digits);
     let _turn = lock_listing();
-    Ok(entries(Path::new("/sys/block")).find(|dir| attribute(dir, "dm/uuid").is_some_and(is_it)).map(|dir| node(&dir)))
+    entries(DISKS.as_ref()).find(|dir| attribute(dir, "dm/uuid").is_some_and(is_it))
 }
 
 fn in_sysfs(device: &Path) -> io::Result<PathBuf> {
@@ -172,55 +180,28 @@ fn loop_device_on(numbers: &[u64]) -> Option<PathBuf> {
     let _turn = lock_listing();
     let is_it =
         |file: String| file.starts_with("/dev/") && number_of(file.as_ref()).is_some_and(|it| numbers.contains(&it));
-    entries("/sys/block".as_ref())
-        .find(|dir| attribute(dir, "loop/backing_file").is_some_and(is_it))
-        .map(|dir| node(&dir))
+    entries(DISKS.as_ref()).find(|dir| attribute(dir, "loop/backing_file").is_some_and(is_it)).map(|dir| node(&dir))
 }
 
-/// Has the kernel given up all SCSI paths of a device? It cannot be opened then, and so not be claimed.
-pub fn is_offline(device: &Path) -> bool {
-    let _turn = lock_listing();
-    let is_dead = |unit: &PathBuf| match attribute(unit, "device/state") {
-        Some(state) => state.ends_with("offline"),
-        None => is_map(unit) || is_mapped_partition(unit),
-    };
-    let units = scan::units(device);
-    !units.is_empty() && units.iter().all(is_dead)
-}
-
-fn is_map(dir: &Path) -> bool {
-    attribute(dir, "dm/uuid").is_some_and(|uuid| uuid.starts_with("mpath-"))
-}
-
-/// Removes all SCSI paths of a device from the kernel, and fails the I/O that they or their map have queued. True if
-/// that is done, and false for an NVMe namespace, which cannot be removed by itself.
-pub fn cut_off(device: &Path) -> bool {
-    let map = {
+/// Removes all SCSI paths with this unique WWID from the kernel, and fails the I/O that they or their map have queued.
+/// multipathd may let a map queue again, and paths may come back, so the caller repeats this.
+///
+/// # Errors
+/// A clause that says that the map still queues.
+pub fn cut_off(wwid: &str) -> Result<(), String> {
+    let is_path = |dir: &PathBuf| dir.join("device/scsi_disk").exists() && wwid::of_disk(dir).as_deref() == Some(wwid);
+    let paths: Vec<PathBuf> = {
         let _turn = lock_listing();
-        scan::units(device).into_iter().find(|unit| is_map(unit))
+        entries(DISKS.as_ref()).filter(is_path).collect()
     };
-    let paths = || {
-        let _turn = lock_listing();
-        let mut disks = scan::units(device);
-        disks.retain(|unit| !unit.join("dm").exists());
-        // A path that waits for its registration is in no map.
-        let wwid = disks.first().and_then(|disk| attribute(disk, "device/wwid")).filter(|it| multipath::is_unique(it));
-        disks.extend(wwid.iter().flat_map(|wwid| multipath::paths_of(wwid)).map(|path| path.dir().into()));
-        disks
-    };
-    for disk in paths().iter().filter(|disk| disk.join("device/scsi_disk").exists()) {
+    for disk in paths {
         // A device that is offline gets no last SYNCHRONIZE CACHE, which would wait for the dead disk.
         let _ = fs::write(disk.join("device/state"), "offline");
         let _ = fs::write(disk.join("device/delete"), "1");
     }
-    paths().is_empty() && map.is_none_or(|map| stop_queueing(&map))
-}
-
-/// multipathd removes a map that nothing uses, and may let one that stays queue again. So the caller repeats this.
-fn stop_queueing(map: &Path) -> bool {
-    attribute(map, "dm/name").is_none_or(|name| {
-        program::run_tool(&["dmsetup", "message", &name, "0", "fail_if_no_path"], DMSETUP_WITHIN) || !map.exists()
-    })
+    let Some(name) = map_of(wwid).and_then(|map| attribute(&map, "dm/name")) else { return Ok(()) };
+    let has_stopped = program::run_tool(&["dmsetup", "message", &name, "0", "fail_if_no_path"], DMSETUP_WITHIN);
+    has_stopped.then_some(()).ok_or(format!("`dmsetup message {name} 0 fail_if_no_path` has failed"))
 }
 
 /// The sectors that were written or discarded on all that `claim` covers, by a copy of `DISKSTATS`.
@@ -280,6 +261,12 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn only_a_name_that_no_other_disk_can_have_is_cut_off() {
+        let names = ["wwid:naa.60-part2", "wwid:eui.1", "wwid:t10.QEMU", "lun:1", "/dev/sdb"];
+        assert_eq!(names.map(unique_wwid), [Some("wwid:naa.60"), Some("wwid:eui.1"), None, None, None]);
+    }
+
+    #[test]
     fn writes_and_discards_change_a_disk() {
         let copy = std::env::temp_dir().join(format!("quorate-diskstats-{}", std::process::id()));
         fs::write(&copy, "   8      16 sdb 1 1 1 1 1 1 200 1 0 1 1 1 1 30 1 1 1\n").unwrap();
@@ -316,6 +303,6 @@ pub(crate) mod tests {
         drop(container);
         let (upper, _open) = loop_device_of(&device);
         assert_eq!(loop_device_on(&[number]), Some(upper));
-        assert!(claim(&device).is_err() && !is_offline(&device));
+        assert!(claim(&device).is_err());
     }
 }

@@ -111,11 +111,6 @@ impl PathName {
         permits.join(self.sequence.to_string())
     }
 
-    /// Its directory in sysfs.
-    pub fn dir(&self) -> &Path {
-        &self.dir
-    }
-
     /// The device node.
     pub fn node(&self) -> PathBuf {
         Path::new("/dev").join(self.dir.file_name().unwrap_or_default())

@@ -153,6 +153,11 @@ impl Identity {
         self.compare(units(path).iter().find_map(|unit| super::wwid::of_disk(unit)))
     }
 
+    /// Its `wwid:` name, once it was found.
+    pub fn wwid(&self) -> Option<&str> {
+        self.0.as_deref()
+    }
+
     fn compare(&mut self, found: Option<String>) -> std::io::Result<()> {
         match (&self.0, found) {
             (None, found) => self.0 = found,

@@ -10,7 +10,7 @@ use crate::base::CRC32C;
 use crate::base::limits::PATH_BYTES_MAX;
 
 /// Contains a directory for every whole disk.
-const DISKS: &str = "/sys/block";
+pub(super) const DISKS: &str = "/sys/block";
 /// Leaves room for any partition number.
 const NAME_BYTES_MAX: usize = PATH_BYTES_MAX - "-part255".len();
 
