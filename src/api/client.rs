@@ -57,7 +57,8 @@ impl<'a> Client<'a> {
         match self.command(line)? {
             // `status` has an object also without quorum.
             (Exit::Ok | Exit::No, json) => serde_json::from_str(&json).map_err(|error| {
-                let hint = "if its version differs from that of this command, reboot the machine to run the new one";
+                let hint =
+                    "if its version differs from that of this command, run `systemctl restart quorate`, or reboot";
                 // Not 1, which is a definite answer of many commands.
                 (Exit::Usage, format!("cannot decode the agent's answer ({error}); {hint}"))
             }),

@@ -123,7 +123,7 @@ impl Display for WithNames<'_, AgentEvent> {
             AgentEvent::MountRefused(name, Some(device)) => write!(
                 f,
                 "Refused to mount {name}: {0} is not entirely on [[data]] disks, so an evicted node could still write \
-                 to it. `lsblk -s {0}` shows its disks. Move it, or add them to [[data]] while the cluster is stopped.",
+                 to it. `lsblk -s {0}` shows its disks. Move it, or add them to [[data]].",
                 device.as_str()
             ),
             AgentEvent::MountRefused(name, None) => write!(
