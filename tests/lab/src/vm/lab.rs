@@ -169,7 +169,7 @@ impl Lab {
     /// thread.
     pub fn start(options: &LabOptions) -> Result<Self> {
         let lab = Self::prepare(options)?;
-        if let Some(config) = &options.config {
+        if let Some(config) = options.config.as_ref().filter(|config| config.cluster.qdisk.is_some()) {
             eprintln!("{}", lab.format_qdisk(config)?);
         }
         lab.boot_nodes()?;
