@@ -233,7 +233,8 @@ impl World {
     pub(super) fn await_writes(&mut self, nexus: Nexus, disk: usize, unguarded: bool) -> Micros {
         let node = (nexus % SESSION) as usize;
         let frozen = |machine: &&Machine| machine.gate_open && !matches!(machine.power, Power::On | Power::Off);
-        if let Some(machine) = self.machines.get(node).filter(frozen).filter(|_| self.options.personality.is_nvme()) {
+        let has_write = |_: &&Machine| self.options.personality.is_nvme() && self.uses_disk(node, disk);
+        if let Some(machine) = self.machines.get(node).filter(frozen).filter(has_write) {
             let write = Write { who: machine.incarnation_id(), issued: self.now, under: None };
             let (ticket, inside, ends) = (self.ticket(), Some(nexus), self.now + KEEP_ALIVE_ENDS - MS);
             self.writes.insert(ticket, WriteFlight { inside, ends, unguarded, ..self.write_flight(node, disk, write) });
