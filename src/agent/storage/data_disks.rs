@@ -124,14 +124,17 @@ impl DataDisks {
         if is_emulated {
             return Some(wanted.disks).filter(|disks| *disks != node.withdrawn());
         }
-        let (mut withdrawn, shares) = (DiskSet::EMPTY, [wanted.disks.without(wanted.cut_off), wanted.cut_off]);
+        let shares = [wanted.disks.without(wanted.cut_off), wanted.cut_off];
+        let (mut withdrawn, mut is_news) = (DiskSet::EMPTY, false);
         for (withdrawer, disks) in self.withdrawers.iter_mut().zip(shares) {
             let disk = |index: usize| Disk {
                 index,
                 name: self.infos[index].device.as_str().into(),
                 wwid: self.wwids[index].clone(),
             };
-            for (index, result) in withdrawer.turn(now_ms, Request { config, disks }, disk, &self.inherited) {
+            let results = withdrawer.turn(now_ms, Request { config, disks }, disk, &self.inherited);
+            is_news |= results.is_some();
+            for (index, result) in results.into_iter().flatten() {
                 let (info, user) = (&mut self.infos[index], result.err().map(Text::written));
                 if let Some(user) = user.filter(|_| user != info.user) {
                     log::warn!("data disk {} cannot go yet: {user}", info.device);
@@ -140,7 +143,7 @@ impl DataDisks {
             }
             withdrawn = withdrawn.union(withdrawer.withdrawn());
         }
-        Some(withdrawn).filter(|disks| *disks != node.withdrawn())
+        Some(withdrawn).filter(|disks| is_news && *disks != node.withdrawn())
     }
 }
 

@@ -72,18 +72,20 @@ impl Withdrawer {
         wanted: Request,
         disk: impl Fn(usize) -> Disk,
         inherited: &[Arc<Claim>],
-    ) -> Results {
+    ) -> Option<Results> {
         let done = self.worker.as_ref().and_then(Worker::collect).filter(|(request, _)| *request == wanted);
+        // In another configuration the indices may mean other disks.
+        let is_same = wanted.config == self.last.config;
+        self.withdrawn = if is_same { self.withdrawn.intersection(wanted.disks) } else { DiskSet::EMPTY };
         if let Some((_, results)) = &done {
             self.withdrawn = results.iter().filter(|(_, result)| result.is_ok()).map(|(index, _)| *index).collect();
         }
-        self.withdrawn = self.withdrawn.intersection(wanted.disks);
         let has_work = !wanted.disks.union(self.last.disks).is_empty();
         if has_work && (wanted != self.last || now_ms >= self.last_ms + EVERY_MS) {
             let disks = wanted.disks.iter().map(disk).collect();
             self.ask(now_ms, Job { request: wanted, disks, inherited: inherited.iter().map(Arc::downgrade).collect() });
         }
-        done.map(|(_, results)| results).unwrap_or_default()
+        done.map(|(_, results)| results)
     }
 
     fn ask(&mut self, now_ms: u64, job: Job) {
