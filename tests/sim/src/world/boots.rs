@@ -214,8 +214,10 @@ impl World {
             && now.delivered != then.delivered
             && now.highest_word() > then.present_word()
             && self.slot_sequence(node) > then.slot_in_snapshot + 1;
+        // A boot that has reached neither a peer nor the qdisk has left no trace.
+        let has_successor = now.incarnation_id() != who && now.delivered != then.delivered;
         // An earlier restore does not count if the slot that would reveal it has been lost.
-        then.must_go = (then.must_go || now.incarnation_id() != who || noted) && now.slot_lost <= taken;
+        then.must_go = (then.must_go || has_successor || noted) && now.slot_lost <= taken;
         then.slot_lost = now.slot_lost;
         (then.delivered, then.sent, then.word) = (now.delivered, now.sent, now.highest_word());
         then.wall_off_s = now.wall_off_s;
