@@ -69,6 +69,9 @@ pub fn notes(snapshot: &Snapshot<'_>, emit: &mut dyn FnMut(&DataStatus, Argument
             DiskRole::Dropped if snapshot.agent.cluster.device(index).is_some() => {
                 emit(disk, format_args!("was given up. Remove it from [[data]], and unmap it at its target{own}"))
             }
+            DiskRole::Removed if nodes(snapshot, |node| !node.member).is_empty() => {
+                emit(disk, format_args!("was removed, and the nodes take their keys from it"))
+            }
             DiskRole::Removed => emit(
                 disk,
                 format_args!(
