@@ -242,6 +242,16 @@ pub(super) fn g2_keys_go_from_all_paths() {
     }
 }
 
+/// The target refuses the UNREGISTER of a new session, for ever.
+pub(super) fn g2_key_of_an_old_session_is_left_behind() {
+    let (mut world, leader, others) = all_in(with_a_spare(2));
+    world.apply_disks(leader, &[0]);
+    reach(&mut world, "it is removed", |world| is(world, DiskRole::Removed, NodeSet::of(others[0])));
+    world.renew_session(1, others[0].index());
+    reach(&mut world, "all are done with it", |world| (1..=3).all(|id| second_disk(world, node(id)).is_none()));
+    assert!(world.keys(1).len() == 1 && world.all_in(set(&[1, 2, 3])));
+}
+
 /// A fenced machine is paused with dirty pages for the disk, and wakes up after the removal.
 pub(super) fn g2_reservation_outlasts_a_fenced_machine() {
     let (mut world, leader, others) = all_in(with_a_spare(2));

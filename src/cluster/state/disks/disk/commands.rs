@@ -171,7 +171,8 @@ impl DataDisk {
 
     /// The next command under `Permit::only_reads`.
     fn read_command(&self, cx: &Cx, permit: &Permit) -> Option<PrCommand> {
-        if permit.unregister {
+        // After a refusal, a read shows whether the key belongs to another session.
+        if permit.unregister && self.own.unconfirmed_op.is_none() {
             return Some(PrCommand::Unregister { key: cx.own_key(), aptpl: self.probe.persist == Some(true) });
         }
         if cx.now_ms >= self.audit_ms || self.keys_op <= self.keys_wanted_after {
