@@ -248,7 +248,8 @@ pub(super) fn g2_key_of_an_old_session_is_left_behind() {
     world.apply_disks(leader, &[0]);
     reach(&mut world, "it is removed", |world| is(world, DiskRole::Removed, NodeSet::of(others[0])));
     world.renew_session(1, others[0].index());
-    reach(&mut world, "all are done with it", |world| (1..=3).all(|id| second_disk(world, node(id)).is_none()));
+    let is_over = |world: &World| (1..=3).all(|id| second_disk(world, node(id)).is_none());
+    assert!(world.run_until(S, is_over), "the UNREGISTER is repeated until the next periodic read");
     assert!(world.keys(1).len() == 1 && world.all_in(set(&[1, 2, 3])));
 }
 
