@@ -159,8 +159,9 @@ impl Disks {
         self.iter().filter_map(wait).max()
     }
 
-    /// The latest end of a wait that has begun; 0 if none has.
+    /// The end of the last wait; 0 until all have begun. A disk that is not fenced may restart the others for ever.
     pub fn drain_end_ms(&self, cx: &Cx) -> u64 {
-        self.iter().filter_map(|disk| self.drain_end_of(cx, disk)).map(|(end_ms, _)| end_ms).max().unwrap_or(0)
+        let later = |last_ms: u64, disk| self.drain_end_of(cx, disk).map(|(end_ms, _)| end_ms.max(last_ms));
+        self.iter().try_fold(0, later).unwrap_or(0)
     }
 }
