@@ -1,6 +1,6 @@
 //! Seeds that once exposed a bug. `cargo xtask test sim` also runs fresh seeds, different for each commit.
 
-use quorate_sim::{Options, run};
+use quorate_sim::{Options, Overrides, run};
 
 /// Runs seeds on a thread with a large stack, which unoptimised builds need. They were recorded without services.
 fn play(seeds: impl Iterator<Item = u64> + Send + 'static) {
@@ -48,4 +48,20 @@ fn a_blank_disk_with_the_own_slot_is_not_the_quorum_disk() {
     let work = || run(Options { data_disks: 2, services: 0, ..Options::draw(8300000017000003) });
     let report = std::thread::Builder::new().stack_size(64 << 20).spawn(work).unwrap().join().unwrap();
     assert!(report.violation.is_none(), "{report}");
+}
+
+/// Each of these seeds revealed a bug in the core, in a world of two nodes whose disks change.
+#[test]
+fn kept_seeds_with_a_spare_disk_hold() {
+    const KEPT: [(u64, &str); 3] = [
+        (39110318, "a disk on which the key was lost was added again before its removal was over"),
+        (39111312, "the same on LIO"),
+        (39112400, "a disk that could not be fenced restarted the others' drains, so its coordinator never yielded"),
+    ];
+    for (seed, _) in KEPT {
+        let work =
+            move || run(Overrides { nodes: Some(2), spare_disks: Some(1), ..Overrides::default() }.options(seed));
+        let report = std::thread::Builder::new().stack_size(64 << 20).spawn(work).unwrap().join().unwrap();
+        assert!(report.violation.is_none(), "{report}");
+    }
 }

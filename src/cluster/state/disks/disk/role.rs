@@ -35,8 +35,10 @@ impl DataDisk {
 
     /// Gives the disk another role. Returns the reset that was deferred, if it is active now.
     pub fn change_role(&mut self, role: DiskRole) -> Option<SelfFence> {
-        self.role = role;
-        core::mem::take(&mut self.trial).deferred.filter(|_| self.is_active())
+        let deferred = core::mem::take(&mut self.trial).deferred;
+        // A removal is over at once for a disk on which this node has no key to take back.
+        (self.role, self.trial.deferred) = (role, deferred.filter(|_| role == DiskRole::Removed));
+        deferred.filter(|_| self.is_active())
     }
 
     /// May anything rely on this node's present registration, so that it must not be replaced?
@@ -69,6 +71,10 @@ impl DataDisk {
         self.trial.deferred.is_some()
     }
 
+    fn has_lost_its_key(&self) -> bool {
+        self.is_spoiled() || self.own.lost_since_ms.is_some()
+    }
+
     /// The gate has opened, or the operation `op` has returned. Reads up to then may precede this node's REGISTERs.
     pub fn forget_blank_reads(&mut self, op: Op) {
         self.trial.blank_op = None;
@@ -94,7 +100,7 @@ impl DataDisk {
     /// Is nothing left to do on a disk that is no longer configured? One that fails keeps this node's key.
     pub fn is_finished(&self) -> bool {
         let has_key = self.role == DiskRole::Removed && self.own.registration.exists();
-        self.is_idle() && (!has_key || self.is_failing() || self.is_spoiled() || self.lost_state)
+        self.is_idle() && (!has_key || self.is_failing() || self.has_lost_its_key() || self.lost_state)
     }
 
     /// Why this node does not become ready on a pending disk without an operator, apart from faults of the disk.
@@ -106,7 +112,7 @@ impl DataDisk {
                 Some(Hindrance::RegisterUnknown)
             }
             _ if self.later_incarnation(cx.identity()).is_some() => Some(Hindrance::OwnKey),
-            _ if self.is_spoiled() || self.own.lost_since_ms.is_some() => Some(Hindrance::KeyLost),
+            _ if self.has_lost_its_key() => Some(Hindrance::KeyLost),
             Some(key) => Some(Hindrance::ForeignKey(key)),
             None => (is_unregistered && self.lists(cx.own_key())).then_some(Hindrance::OwnKey),
         }
