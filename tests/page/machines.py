@@ -142,7 +142,7 @@ class Machine:
 
     def reboot(self):
         """Starts a new agent as soon as the old one has exited. Its services end as they would at a reset."""
-        self.sh("flock /run/agent.lock true; rm -f /run/*.active; systemctl start quorate.service")
+        self.sh("flock /run/agent.lock true; rm -f /run/*.active; systemctl restart quorate.service")
 
     def serve_cockpit(self, port, user):
         """Starts a Cockpit without a login, which only the test's own network can reach. Returns its address."""
