@@ -236,7 +236,7 @@ pub(super) fn g2_keys_go_from_all_paths() {
     for personality in [Personality::Spc4, Personality::Lio] {
         let (mut world, leader, _) = all_in(Options { paths: 4, ..with_a_spare(2).on(personality) });
         world.apply_disks(leader, &[1]);
-        reach(&mut world, "the disk is free", |world| world.keys(0).is_empty());
+        assert!(world.run_until(30 * S, |world| world.keys(0).is_empty()), "keys are left on the disk");
         world.apply_disks(leader, &[0, 1]);
         reach(&mut world, "it is in use again", |world| world.disks_in_role(leader, Active).contains(0));
     }
@@ -328,9 +328,12 @@ pub(super) fn g3_all_members_cut_the_disk_off() {
     becomes(&mut world, Dropped, all);
     // One that finds it in use again later is not evicted for that.
     world.report_withdrawn(others[0], DiskSet::EMPTY);
-    wait(&mut world, 10 * S);
-    assert_eq!(world.counters.boots, 3, "a machine was reset");
     assert_eq!(world.status_of(leader).unwrap().needs_reboot, Some(NeedsReboot::DiskFault));
+    world.power_off(others[1]);
+    assert!(world.run_until(30 * S, |world| world.all_in(all_but(others[1]))), "the next view is not active with it");
+    assert_eq!(world.counters.boots, 3, "a machine was reset");
+    world.power_on(others[1], S);
+    becomes(&mut world, Dropped, all);
     world.power_off(others[0]);
     world.power_on(others[0], S);
     reach(&mut world, "it has booted", |world| world.is_on(others[0]));
