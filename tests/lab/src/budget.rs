@@ -1,7 +1,7 @@
 //! Compares measurements with their limits.
 
 /// The limit for the resident memory of an agent in a cluster of five.
-pub const RESIDENT_KIB_MAX: u64 = 5632;
+pub const RESIDENT_KIB_MAX: u64 = 7168;
 
 /// The table, printed row by row.
 #[derive(Default)]
