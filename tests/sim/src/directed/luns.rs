@@ -217,7 +217,15 @@ pub(super) fn f68_mixed_holders_cost_one_change_of_coordinator() {
         back.iter().for_each(|id| world.power_on(node(*id), S));
         let timeout = Micros::from(world.options().timing.fence_timeout_ms) * MS;
         let limit = 2 * timeout + 3 * world.options().longest_drain();
-        assert!(world.run_until(limit, |world| world.all_in(set(&back))), "{back:?} of {nodes} take turns");
+        let coordinators = std::cell::RefCell::new(Vec::new());
+        let is_active = world.run_until(limit, |world| {
+            let view = led_by(world, node(back[0])).filter(|view| view.members == set(&back));
+            coordinators.borrow_mut().extend(view.and_then(|view| view.coordinator()));
+            world.all_in(set(&back))
+        });
+        let mut coordinators = coordinators.into_inner();
+        coordinators.dedup();
+        assert!(is_active && coordinators.len() <= 2, "{back:?} of {nodes} take turns: {coordinators:?}");
         check_recovery(world);
     }
 }

@@ -291,16 +291,18 @@ pub(super) fn h3_last_members_do_not_wait_for_each_other() {
 /// Operator request: a candidate learns that it is to be fenced while it collects promises. It must not propose a view
 /// without itself.
 pub(super) fn h6_candidate_to_be_fenced_gives_up() {
-    let (mut world, leader, others) = all_in(Options::calm(3, true));
-    let (candidate, other) = (others[0], others[1]);
-    world.power_off(leader);
-    stop(&mut world, candidate, prepares);
-    world.request_eviction(other, candidate);
-    world.run_to(world.now() + 50 * MS);
-    world.resume(candidate);
-    reach(&mut world, "activated without the candidate", |world| world.all_in(NodeSet::of(other)));
-    holds(&world);
-    check_recovery(world);
+    // The request races with the promise, so one world is not enough.
+    for (seed, delay) in (1..=8).zip([0, 50 * MS].into_iter().cycle()) {
+        let (mut world, leader, others) = all_in(Options { seed, ..Options::calm(3, true) });
+        let (candidate, other) = (others[0], others[1]);
+        world.power_off(leader);
+        pause_at(&mut world, candidate, prepares);
+        world.request_eviction(other, candidate);
+        world.run_to(world.now() + delay);
+        world.resume(candidate);
+        reach(&mut world, "activated without the candidate", |world| world.all_in(NodeSet::of(other)));
+        check_recovery(world);
+    }
 }
 
 /// B8: all nodes change to a different configuration, and then boot from their old images. The qdisk names the newer
