@@ -46,10 +46,10 @@ def lock(seconds, *directories):
 
 
 def join():
-    """Joins lockspaces until one is refused."""
-    dlm, number = ctypes.CDLL("libdlm_lt.so.3"), 0
-    while dlm.dlm_create_lockspace(b"spare%d" % number, 0o600):
-        number += 1
+    """Joins 100 lockspaces. Each needs a misc device, and Linux 6.1 runs out of those before the agent's limit."""
+    dlm = ctypes.CDLL("libdlm_lt.so.3")
+    for number in range(100):
+        assert dlm.dlm_create_lockspace(b"spare%d" % number, 0o600), number
 
 
 def leave():
