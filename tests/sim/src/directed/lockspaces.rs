@@ -9,6 +9,7 @@ use quorate::base::lockspace::{
 use quorate::cluster::event::TargetRefusal;
 use quorate::cluster::lockspaces::{KernelCommand, LocalLockspaces, LockspaceCoordinator, NodeState, Orders};
 use quorate::cluster::status::Waiting;
+use quorate::cluster::trace::Trace;
 use quorate::wire::{LockspaceOrder, LockspacesPage};
 
 use super::*;
@@ -253,6 +254,22 @@ pub(super) fn locks_most_lockspaces_and_disks_recover() {
     reach(&mut world, "all share every lockspace again", World::all_locked);
     assert_eq!(world.key_of(node(2)), key, "a survivor was reset");
     holds(&world);
+}
+
+/// The mount fails instead of hanging, the log says why, and the other lockspaces go on.
+pub(super) fn locks_one_lockspace_too_many_is_refused() {
+    let mut world = World::new(Options { lockspaces: LOCKSPACES_MAX as u8, trace: true, ..Options::calm(2, true) });
+    world.heal();
+    reach(&mut world, "all share every lockspace", World::all_locked);
+    let (extra, starts) = (LockspaceName::new("extra").unwrap(), world.counters.lockspace_starts);
+    world.mount(node(2), extra);
+    let has_failed = world.run_until(5 * S, |world| !world.has_lockspace(node(2), extra));
+    holds(&world);
+    assert!(has_failed, "the mount has not failed");
+    let refusal = format!("{:?}", Trace::LockspaceRefused(extra));
+    assert!(world.story().iter().any(|line| line.contains(&refusal)), "the refusal is not logged");
+    wait(&mut world, S);
+    assert!(world.all_locked() && world.counters.lockspace_starts == starts, "another lockspace was disturbed");
 }
 
 /// LVM reserves the disks of a shared volume group with type 7, and those of any other with type 1.

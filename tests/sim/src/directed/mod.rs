@@ -306,6 +306,7 @@ macro_rules! each_directed_scenario {
             locks_report_counts_with_all_its_pages,
             locks_report_without_room_is_awaited_again,
             locks_most_lockspaces_and_disks_recover,
+            locks_one_lockspace_too_many_is_refused,
             locks_orders_for_an_earlier_stay_are_ignored,
             locks_mount_that_cannot_start_is_refused,
             locks_evicted_peer_is_disconnected_without_a_start,

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate::base::{Incarnations, LockspaceCommand, LockspaceError, LockspaceName, NodeSet};
+use quorate::base::{Incarnations, LockspaceCommand, LockspaceError, LockspaceName, NodeId, NodeSet};
 use quorate::cluster::event::Op;
 
 use super::machine::{Input, Lockspace, Machine, Power};
@@ -56,6 +56,19 @@ impl World {
                 self.give(node, boot, input);
             }
         }
+    }
+
+    /// Mounts a file system besides those that the options name.
+    pub(crate) fn mount(&mut self, node: NodeId, name: LockspaceName) {
+        let instance = self.ticket();
+        let lockspace = Lockspace { instance, entered: false, running: false, leaving: false, roster: None };
+        self.machines[node.index()].kernel.lockspaces.insert(name, lockspace);
+        self.give(node.index(), self.machines[node.index()].boot, Input::LockspaceOnline(name));
+    }
+
+    /// Whether the kernel of this node is in the lockspace, or waits to enter it.
+    pub(crate) fn has_lockspace(&self, node: NodeId, name: LockspaceName) -> bool {
+        self.machines[node.index()].kernel.lockspaces.contains_key(&name)
     }
 
     /// Unmounts all file systems before the node leaves. Those that are still being mounted follow later.
