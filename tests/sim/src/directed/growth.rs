@@ -253,6 +253,25 @@ pub(super) fn g2_key_of_an_old_session_is_left_behind() {
     assert!(world.keys(1).len() == 1 && world.all_in(set(&[1, 2, 3])));
 }
 
+/// A member has lost its key on a pending disk, so the operator removes the disk and adds it again. A member that still
+/// knew the disk then would keep its old registration, and ask for the same removal again.
+pub(super) fn g2_removal_is_over_where_the_key_is_lost() {
+    let (mut world, others) = draining();
+    let (member, operator) = (others[0], others[1]);
+    wait(&mut world, S);
+    world.remove_key(member, 1);
+    reach(&mut world, "the loss is noticed", |world| {
+        second_disk(world, member).is_some_and(|disk| disk.hindrance == Some(Hindrance::KeyLost))
+    });
+    world.apply_disks(operator, &[0]);
+    reach(&mut world, "it is taken out", |world| !is(world, Pending, NodeSet::of(member)));
+    assert!(second_disk(&world, member).is_none(), "the removal goes on without a key to take back");
+    reach(&mut world, "the disk is free", |world| world.keys(1).is_empty());
+    world.apply_disks(operator, &[0, 1]);
+    becomes(&mut world, Active, set(&[1, 2, 3]));
+    assert_eq!(world.counters.boots, 3, "a machine was reset");
+}
+
 /// A fenced machine is paused with dirty pages for the disk, and wakes up after the removal.
 pub(super) fn g2_reservation_outlasts_a_fenced_machine() {
     let (mut world, leader, others) = all_in(with_a_spare(2));
