@@ -367,3 +367,25 @@ pub(super) fn i4_long_drain_is_no_failure_to_fence() {
     assert!(check_activation(&mut world, &[leader]) > 20 * S, "the configured time was not waited");
     assert_eq!(led_by(&world, leader).unwrap().id.term, term, "the coordinator gave up");
 }
+
+/// On LIO, node 1 cannot fence the last disk, which its own earlier session holds. Two of its earlier keys there
+/// restart the waits of the other disks at every step. That must not extend its time for the fence.
+pub(super) fn i4_coordinator_yields_although_its_drains_restart() {
+    // A disk has no wait during its periodic reads. With few disks, a moment would come in which none has one.
+    let (mut world, ..) = all_in(Options { data_disks: 8, ..Options::calm(2, false).on(Personality::Lio) });
+    let (first, second, last) = (node(1), node(2), 7);
+    let leads = |world: &World, id| led_by(world, id).is_some_and(|view| view.coordinator() == Some(id));
+    for disk in 0..=last {
+        world.reserve_by_hand(if disk == last { first } else { second }, disk, quorate::scsi::TYPE_WERO);
+    }
+    [first, second].into_iter().for_each(|id| reboot(&mut world, id));
+    world.forge_key(first, 5, last);
+    reach(&mut world, "node 1 has fenced the other disks", |world| {
+        leads(world, first) && (0..last).all(|disk| world.keys(disk) == [world.key_of(first)])
+    });
+    let timeout = Micros::from(world.options().timing.fence_timeout_ms) * MS;
+    let has_yielded = world.run_until(timeout + 2 * S, |world| leads(world, second));
+    holds(&world);
+    assert!(has_yielded, "the coordinator does not yield");
+    reach(&mut world, "both are members", |world| world.all_in(set(&[1, 2])));
+}
