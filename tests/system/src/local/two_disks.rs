@@ -170,14 +170,17 @@ fn a_dead_disk_is_given_up_and_the_fence_goes_on() {
             cluster.cut_path(id, 1)?;
             second_is_usable(cluster, id, false)?;
         }
-        let mark = cluster.agent(roles.coordinator).log_text().len();
         cluster.agent(roles.victim).kill()?;
         cluster.wait_for("a node to take the request", |cluster| {
             let answer = cluster.agent(roles.member).socket.command("give-up 2")?;
             Ok(answer.filter(|(exit, _)| *exit == quorate::api::Exit::Ok))
         })?;
         // `wait_active` would also wait for the keys of the dead disk.
-        wait_for_line(cluster, roles.coordinator, mark, " is active: ")?;
+        for id in roles.survivors() {
+            cluster.wait_for(&format!("an active view of the survivors on node {id}"), |cluster| {
+                Ok(cluster.view(id)?.filter(|view| view.is_active() && view.ids() == roles.survivors()))
+            })?;
+        }
         assert_eq!((keys(cluster, 0)?, keys(cluster, 1)?), (roles.survivors(), ALL.to_vec()));
         roles.live_on(cluster)
     });
