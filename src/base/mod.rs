@@ -14,8 +14,10 @@ pub mod nodeset;
 pub mod plock;
 pub mod serde_array;
 pub mod service;
+pub mod slab;
 pub mod text;
 pub mod trace;
+pub mod tree;
 pub mod view;
 
 pub use crc32c::CRC32C;

@@ -20,10 +20,12 @@ use super::arena::{ALIGN_BYTES_MAX, Book, CHUNK_BYTES, Usage};
 mod malloc;
 pub(crate) mod nvme;
 mod signals;
+mod slab;
 #[cfg(all(panic = "abort", target_feature = "crt-static"))]
 mod unwind;
 
 pub use signals::{end_signals, survive_hangup};
+pub use slab::Mappings;
 
 /// `SG_IO` (include/scsi/sg.h) sends one SCSI command and waits for it. The number predates `_IOWR`.
 const SG_IO: u32 = 0x2285;
