@@ -12,7 +12,8 @@
 //! | `config`, `config-file` | the configuration on the quorum disk, and the file that an operator named |
 //! | `heuristic0` ..., `hook0` ... | one heuristic, one hook |
 //! | `login` | hashes of typed passwords |
-//! | `lockspaces`, `uevents` | lockspaces of the kernel's DLM, and requests for POSIX locks ([`lockspaces`]) |
+//! | `lockspaces`, `uevents` | lockspaces of the kernel's DLM ([`lockspaces`]) |
+//! | `plocks` | POSIX locks: the kernel's requests, and frames on a port of their own |
 //! | `root` | finds the real root if the agent started in a distribution's initramfs ([`early`]) |
 //! | `kmsg` | writes log lines to the kernel log, which may wait for a serial console |
 //! | `zone` | reads the time zone |

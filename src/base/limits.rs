@@ -69,13 +69,3 @@ pub const TRACE_RING: usize = 128;
 pub const ACTIONS_MAX: usize = 2 * (NODES_MAX + LOCKSPACES_MAX + SERVICES_MAX + DATA_DISKS_MAX + 8);
 /// How many times the watchdog is fed within its timeout.
 pub const WATCHDOG_FEEDS: u64 = 4;
-/// POSIX locks of the whole cluster. A request beyond that fails with ENOLCK.
-pub const PLOCKS_MAX: usize = 1024;
-/// POSIX lock requests of the whole cluster that wait for another lock.
-pub const PLOCK_WAITERS_MAX: usize = 256;
-/// Unanswered POSIX lock requests of one node.
-pub const PLOCK_OPS_MAX: usize = 128;
-/// Entries of a POSIX lock table. The coordinator and all nodes use the same size, so that a new coordinator can take
-/// over all locks the nodes hold. Unlocking the middle of a range splits it; 256 entries are reserved for that and not
-/// available to new locks.
-pub const PLOCK_ENTRIES_MAX: usize = PLOCKS_MAX + 256;

@@ -28,7 +28,7 @@ pub use key::Key;
 pub use lockspace::{Change, JoinGeneration, JoinGenerations, LockspaceCommand, LockspaceError, LockspaceName, Roster};
 pub use node_failure::{Account, NodeFailure};
 pub use nodeset::NodeSet;
-pub use plock::{PLOCK_ITEMS, Plock, PlockAnswer, PlockItem, PlockRequest, PlockResult};
+pub use plock::{FileId, KERNEL_USER, Plock, PlockHolder, PlockRequest, PlockResult, PlockUsage};
 pub use service::{DiskSet, ResourceSet, ServiceId, ServiceSet};
 pub use text::{Text, Version};
 pub use view::{DiskChanges, Incarnations, Phase, Proposal, Term, View, ViewId};

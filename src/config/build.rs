@@ -6,7 +6,9 @@ use heapless::{String, Vec};
 
 use super::refusal::{CheckError, refuse};
 use super::service::Services;
-use super::{Address, Cluster, Console, DataDisk, FENCING, Node, Qdisk, TIMING, Timing, Workload, check, defaults};
+use super::{
+    Address, Cluster, Console, DataDisk, FENCING, LOCKS, Node, Qdisk, TIMING, Timing, Workload, check, defaults,
+};
 use crate::base::limits::NODES_MAX;
 use crate::base::{ClusterId, Key, NodeId};
 
@@ -86,6 +88,7 @@ impl Loopback<'_> {
             data,
             timing: LAB_TIMING,
             fencing: FENCING,
+            locks: LOCKS,
             wait_for_all: false,
             mounts: Vec::new(),
             workload: Workload::Nothing,

@@ -11,7 +11,7 @@ use crate::base::limits::DATA_DISKS_MAX;
 const REBOOT: &str = "build new images and boot all nodes from them";
 
 /// Checks whether node `me` of a cluster that runs `before` can change to `after` without a reboot. Mounts, workload,
-/// hooks, `[console]`, `mac` and `interfaces` take effect at a node's next boot and are no reason to refuse.
+/// hooks, `[console]`, `[locks]`, `mac` and `interfaces` take effect at a node's next boot and are no reason to refuse.
 ///
 /// When the change is agreed, the core also checks that a removed node is no longer a member and has no key on a data
 /// disk.
@@ -205,6 +205,7 @@ pub fn take_over(running: &mut Cluster, next: &Cluster) {
         workload: _,
         hooks: _,
         console: _,
+        locks: _,
         services,
     } = next;
     running.name.clone_from(name);

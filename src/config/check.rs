@@ -253,11 +253,11 @@ fn node_addresses(at: usize, node: &Node, report: &mut dyn Report) {
                 "write the address of this node's network interface"
             ));
         }
-        if *port == 0 {
+        if *port == 0 || *port == u16::MAX {
             report.note(refuse!(
                 "node[{at}].addresses[{which}]";
-                "0 is not a UDP port";
-                "write a port from 1 to 65535, or none for that of cluster.port"
+                "{port} is not a UDP port with another one after it, which POSIX locks use";
+                "write a port from 1 to 65534, or none for that of cluster.port"
             ));
         }
         if *prefix == 0 || *prefix > bits {

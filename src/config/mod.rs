@@ -30,8 +30,8 @@ pub use heuristic::Probe;
 pub use mount::Workload;
 pub use refusal::CheckError;
 pub use tables::{
-    Cluster, Console, DataDisk, FENCING, Fencing, Heuristic, Hook, Mount, Node, Qdisk, Resource, Service, TIMING,
-    Timing,
+    Cluster, Console, DataDisk, FENCING, Fencing, Heuristic, Hook, LOCKS, Locks, Mount, Node, Qdisk, Resource, Service,
+    TIMING, Timing,
 };
 pub use watchdog::Watchdog;
 
@@ -50,6 +50,13 @@ pub struct Address {
     pub port: u16,
     /// Prefix length, for an agent that configures the interface itself.
     pub prefix: u8,
+}
+
+impl Address {
+    /// The UDP port for POSIX locks: the next one.
+    pub const fn lock_port(&self) -> u16 {
+        self.port.saturating_add(1)
+    }
 }
 
 /// Is this a unicast address?

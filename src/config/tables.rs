@@ -31,8 +31,8 @@ table! {
         key: [u8; 32];
         /// The key that was in use before `key`. Nodes accept frames signed with it as well; see "A new key".
         previous_key: Option<[u8; 32]>;
-        /// UDP port of every node whose address has no port.
-        port: u16 = defaults::PORT => "5405", 1..=u16::MAX;
+        /// UDP port of every node whose address has no port. POSIX locks use the next one.
+        port: u16 = defaults::PORT => "5405", 1..=65534;
         /// The nodes, in ascending id order.
         nodes as "node": Vec<Node, NODES_MAX>;
         /// The quorum disk.
@@ -55,6 +55,8 @@ table! {
         console: Console = Console::OPEN;
         /// Services that fail over.
         services as "service": Services;
+        /// POSIX locks on cluster file systems. No vote depends on them.
+        locks: Locks = LOCKS;
     }
 }
 
@@ -249,6 +251,24 @@ table! {
         drain_ms: Option<u32> = None => "7000 on LIO and on targets without the abort, else none", 1000..=600000;
         /// Fencing by the victim's own watchdog: no commands are sent to the data disks.
         watchdog: Option<Watchdog> = None;
+    }
+}
+
+table! {
+    /// POSIX locks (fcntl) on GFS2 and OCFS2. Sizes are in entries: a lock takes one, and a request that waits two. An
+    /// agent takes this table when it starts.
+    #[derive(Copy)]
+    pub struct Locks = LOCKS, "locks" {
+        /// Entries for the whole cluster. A quarter is kept for the nodes in equal shares. If agents have started with
+        /// different values, the smallest counts.
+        max: u32 = 65536, 1024..=4194304;
+        /// Entries of one user on one node. All NFS clients of a node count as one user.
+        max_per_user: u32 = max / 2 => "half of `max`", 16..=4194304;
+        /// Entries of one process, one open file description, or one lock owner of an NFS client.
+        max_per_owner: u32 = max / 4 => "a quarter of `max`", 16..=4194304;
+        /// The request that completes a deadlock fails with EDEADLK after a second. This can also fail a correct
+        /// program with threads or OFD locks.
+        edeadlk: bool = false;
     }
 }
 

@@ -9,6 +9,7 @@ use core::fmt::{self, Arguments, Display, Formatter};
 
 use super::alarms::alarms;
 use super::disk_changes;
+use super::messages::plocks::{User, is_stalled};
 use super::messages::services::some_nodes;
 use super::messages::{Disk, WithNames};
 use super::services::notes::OBSTACLES_MAX;
@@ -18,8 +19,9 @@ use super::trouble::{Reason, Subjects, Trouble, Troubles};
 use crate::api::report::{Health, PLANNED_MS};
 use crate::base::directives::Flags;
 use crate::base::service::{Failure, Obstacle, Operation};
-use crate::base::{NodeId, NodeSet, Version};
+use crate::base::{NodeId, NodeSet, PlockUsage, Version};
 use crate::cluster::status::{DiskRole, NodeStatus, Stage};
+use crate::config::Locks;
 use crate::config::check::EXAMPLE_KEY;
 use crate::disk::NodeFlags;
 
@@ -29,6 +31,9 @@ const BRIEF_MS: u64 = 5_000;
 const RETRIED_MS: u64 = 30_000;
 /// The grace time of a service that waits for a place or is tried again, and of a node until it is admitted.
 const START_MS: u64 = 120_000;
+
+/// POSIX locks are near a limit at this part of it. A single node may be refused from three quarters of the pool on.
+const NEAR_PERCENT: u64 = 70;
 
 /// The one-line form names at most this many reasons.
 const NAMED_MAX: usize = 3;
@@ -110,10 +115,36 @@ fn storage(snapshot: &Snapshot<'_>, emit: Emit<'_>) -> fmt::Result {
             emit(Trouble::Mount.after(START_MS), format_args!("{} is not mounted", mount.directory))?;
         }
     }
+    plocks(snapshot, emit)?;
     let mut waiting = agent.lockspaces.iter().filter(|lockspace| lockspace.waits.is_some());
     waiting.try_for_each(|it| {
         emit(Trouble::Lockspace.after(START_MS), format_args!("lockspace {} grants no locks", it.name))
     })
+}
+
+/// The reasons why POSIX locks wait, or may soon fail.
+fn plocks(snapshot: &Snapshot<'_>, emit: Emit<'_>) -> fmt::Result {
+    if is_stalled(snapshot) {
+        emit(Trouble::LocksStalled.after(RETRIED_MS), format_args!("{}", Trouble::LocksStalled.meaning()))?;
+    }
+    let (report, reason) = (snapshot.agent.plocks, Trouble::Locks.after(BRIEF_MS));
+    let is_near = |entries: u64, max: u32| 100 * entries >= NEAR_PERCENT * u64::from(max);
+    let (entries, Locks { max, max_per_user, max_per_owner, .. }) = (report.entries(), report.limits);
+    if is_near(entries, max) {
+        return emit(reason, format_args!("POSIX locks use {entries} of {max} entries"));
+    }
+    for (node, PlockUsage { user, owner, .. }) in &report.usages {
+        let node = WithNames(snapshot, *node);
+        if is_near(user.entries.into(), max_per_user) {
+            let (entries, user) = (user.entries, User(user.user));
+            return emit(reason, format_args!("{user} on {node} has {entries} of {max_per_user} POSIX locks"));
+        }
+        if is_near(owner.entries.into(), max_per_owner) {
+            let (entries, pid) = (owner.entries, owner.pid);
+            return emit(reason, format_args!("process {pid} on {node} has {entries} of {max_per_owner} POSIX locks"));
+        }
+    }
+    Ok(())
 }
 
 fn service(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {

@@ -10,7 +10,7 @@ use crate::base::limits::{OUTPUT_LINE_BYTES_MAX, PATH_BYTES_MAX, RESOURCE_LINE_B
 use crate::base::lockspace::{LockspaceError, LockspaceName};
 use crate::base::trace::Ring;
 use crate::base::{ConfigStamp, Durations, NodeFailure, NodeId, NodeSet, ServiceId, Text, Version};
-use crate::cluster::plocks::Plocks;
+use crate::cluster::plocks::report::{Notice, Report};
 use crate::cluster::requests::{Departure, DepartureReason};
 use crate::cluster::services::{Overview, ServiceRefused};
 use crate::cluster::status::{DataStatus, DiskRole, NodeStatus, Stage, Status};
@@ -55,7 +55,7 @@ pub struct AgentInfo<'a> {
     /// The lockspaces that this node's kernel is in, joining or leaving.
     pub lockspaces: &'a [LockspaceInfo],
     /// POSIX locks.
-    pub plocks: &'a Plocks,
+    pub plocks: &'a Report,
     /// The services.
     pub services: ServiceInfo<'a>,
     /// Progress of leaving the cluster, if it was requested.
@@ -337,11 +337,8 @@ pub enum AgentEvent {
     ExampleKey,
     /// A line from an operation on a resource of this service.
     OutputLine(ServiceId, Text<RESOURCE_LINE_BYTES_MAX>),
-    /// fcntl failed with ENOLCK: the POSIX lock table is full.
-    PlockRefused {
-        /// The refused call was an unlock that would have split a lock.
-        unlocks: bool,
-    },
+    /// An event of POSIX locks.
+    Plock(Notice),
 }
 
 impl<'a> Snapshot<'a> {

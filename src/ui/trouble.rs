@@ -42,6 +42,7 @@ troubles! {
     ViewNotActive, "view-not-active", Critical, "the new view is not active";
     Mount, "mount", Critical, "a file system is not mounted";
     Lockspace, "lockspace", Critical, "a lockspace grants no locks";
+    LocksStalled, "locks-stalled", Critical, "requests for POSIX locks are not answered";
     ServiceDown, "service-down", Critical, "a service is not running";
     ReturnedKey, "returned-key", Critical, "a fenced node may have written";
     Unfenced, "unfenced", Critical, "a file system has grown onto a disk without fencing";
@@ -53,6 +54,7 @@ troubles! {
     HeartbeatPath, "heartbeat-path", Degraded, "one of two heartbeat networks fails";
     Paths, "paths", Degraded, "a data disk has paths that are not in use";
     DiskChange, "disk-change", Degraded, "a change of the data disks is not finished";
+    Locks, "locks", Degraded, "POSIX locks are near a limit";
     Standby, "standby", Degraded, "a standby could not take over";
     ServiceFault, "service-fault", Degraded, "a service needs attention";
     Frozen, "frozen", Degraded, "a service is frozen";

@@ -15,6 +15,8 @@
 //!
 //! Numbers are little-endian. The signature is not truncated, because even the largest frame has room for all 32 bytes.
 
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -52,7 +54,7 @@ pub struct Envelope {
     pub sequence: u64,
 }
 
-#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[derive(PartialEq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(super) struct HeadBytes {
     pub(super) magic: [u8; 3],
@@ -68,41 +70,57 @@ pub(super) struct HeadBytes {
 
 const _: () = assert!(size_of::<HeadBytes>() == HEAD_BYTES);
 
+impl HeadBytes {
+    pub(super) fn new(magic: &[u8; 3], envelope: &Envelope) -> HeadBytes {
+        HeadBytes {
+            magic: *magic,
+            version: VERSION,
+            cluster: envelope.cluster.0.into(),
+            from: envelope.from.get(),
+            to: envelope.to.get(),
+            incarnation: envelope.incarnation.0.into(),
+            nonce: envelope.nonce.0.into(),
+            to_nonce: envelope.to_nonce.0.into(),
+            sequence: envelope.sequence.into(),
+        }
+    }
+}
+
 /// Encodes and signs a frame; returns its length. Send the same bytes on every network: the receiver drops duplicates.
 ///
 /// # Panics
 /// If the message does not fit. No message of this format is that large (tests/it/protocol/frames.rs seals the
 /// largest).
 pub fn seal(key: &Key, envelope: &Envelope, message: &Message, frame: &mut [u8; FRAME_BYTES_MAX]) -> usize {
-    let head = HeadBytes {
-        magic: *MAGIC,
-        version: VERSION,
-        cluster: envelope.cluster.0.into(),
-        from: envelope.from.get(),
-        to: envelope.to.get(),
-        incarnation: envelope.incarnation.0.into(),
-        nonce: envelope.nonce.0.into(),
-        to_nonce: envelope.to_nonce.0.into(),
-        sequence: envelope.sequence.into(),
-    };
-    frame[..HEAD_BYTES].copy_from_slice(head.as_bytes());
+    wrap(MAGIC, key, envelope, message, frame).expect("the largest message fits a frame")
+}
+
+/// Encodes and signs a frame of either kind; returns its length. `None` if the message does not fit.
+pub(super) fn wrap(
+    magic: &[u8; 3],
+    key: &Key,
+    envelope: &Envelope,
+    message: &impl Serialize,
+    frame: &mut [u8; FRAME_BYTES_MAX],
+) -> Option<usize> {
+    frame[..HEAD_BYTES].copy_from_slice(HeadBytes::new(magic, envelope).as_bytes());
     let room = &mut frame[HEAD_BYTES..HEAD_BYTES + MESSAGE_BYTES_MAX];
-    let end = HEAD_BYTES + postcard::to_slice(message, room).expect("the largest message fits a frame").len();
+    let end = HEAD_BYTES + postcard::to_slice(message, room).ok()?.len();
     let tag = key.tag(&[&frame[..end]]);
     frame[end..end + TAG_BYTES].copy_from_slice(&tag);
-    end + TAG_BYTES
+    Some(end + TAG_BYTES)
 }
 
 /// Decodes the message of a frame. `None` if the bytes are malformed, or if some are left over.
-pub(super) fn decode(bytes: &[u8]) -> Option<Message> {
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let (message, rest) = postcard::take_from_bytes(bytes).ok()?;
     rest.is_empty().then_some(message)
 }
 
-/// The sender claimed by a frame, unverified. `None` if the datagram has no frame header.
-pub fn sender(frame: &[u8]) -> Option<NodeId> {
+/// The sender claimed by a frame with this magic, unverified. `None` if the datagram has no such header.
+pub fn sender(magic: &[u8; 3], frame: &[u8]) -> Option<NodeId> {
     let (head, _) = HeadBytes::ref_from_prefix(frame).ok()?;
-    NodeId::new(head.from).filter(|_| head.magic == *MAGIC)
+    NodeId::new(head.from).filter(|_| head.magic == *magic)
 }
 
 /// The next sequence number for each receiver. Receivers track a window of 64 numbers. With one counter for all

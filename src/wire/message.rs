@@ -7,7 +7,7 @@ use crate::base::limits::{BLOB_BYTES_MAX, PAGE_LOCKSPACES_MAX, SERVICES_MAX};
 use crate::base::service::{Plan, ServiceId, ServiceReport, State};
 use crate::base::{
     Change, ConfigStamp, DiskSet, Incarnation, JoinGeneration, JoinGenerations, LockspaceName, NodeFailure, NodeId,
-    NodeSet, Nonce, PLOCK_ITEMS, Phase, PlockAnswer, PlockItem, Proposal, Term, Version, View, ViewId, serde_array,
+    NodeSet, Nonce, Phase, Proposal, Term, Version, View, ViewId, serde_array,
 };
 use crate::disk::NodeFlags;
 
@@ -101,33 +101,6 @@ pub enum Message {
         name: LockspaceName,
         /// The step.
         order: LockspaceOrder,
-    },
-    /// To the coordinator: requests for POSIX locks. Repeated until acknowledged.
-    PlockRequests {
-        /// The term of the coordinator that the batch is for.
-        term: Term,
-        /// Increases by one with every batch of this term; 0 if there is none yet.
-        batch: u32,
-        /// The batch; empty if already acknowledged.
-        #[serde(with = "serde_array")]
-        items: [Option<PlockItem>; PLOCK_ITEMS],
-        /// The last batch of answers received.
-        received_batch: u32,
-    },
-    /// From the coordinator: answers to POSIX lock requests. Repeated until acknowledged. Without answers it announces
-    /// that the sender is now the lock server.
-    PlockAnswers {
-        /// The term under which the sender is coordinator.
-        term: Term,
-        /// The receiver's incarnation that the batch is for.
-        incarnation: Incarnation,
-        /// Increases by one with every batch to this incarnation; 0 if there is none yet.
-        batch: u32,
-        /// The batch; empty if already acknowledged.
-        #[serde(with = "serde_array")]
-        answers: [Option<PlockAnswer>; PLOCK_ITEMS],
-        /// The last batch processed from the receiver.
-        received_batch: u32,
     },
     /// Requests a piece of a configuration that the receiver has.
     ConfigAsk {

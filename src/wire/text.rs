@@ -102,13 +102,6 @@ impl fmt::Display for Message {
             Message::LockspaceOrder { change, name, order: LockspaceOrder::Start { members, .. } } => {
                 write!(f, "start {name} for {change} with [{members}]")
             }
-            Message::PlockRequests { term, batch, items, received_batch } => {
-                write!(
-                    f,
-                    "plock-requests {batch} under {term}, received {received_batch}, {} items",
-                    items.iter().flatten().count()
-                )
-            }
             Message::Greeting { known_incarnation, seen_ms_ago: None } => {
                 write!(f, "greeting known {known_incarnation}")
             }
@@ -125,10 +118,6 @@ impl fmt::Display for Message {
             Message::About { version, failures } => write!(f, "about: version {version}, failures {failures:08x}"),
             Message::NodeFailure(failure) => write!(f, "failure of {} in {}", failure.node, failure.incarnation),
             Message::Removed { config } => write!(f, "removed by {config}"),
-            Message::PlockAnswers { term, batch, answers, received_batch, .. } => {
-                let count = answers.iter().flatten().count();
-                write!(f, "plock-answers {batch} under {term}, received {received_batch}, {count} answers")
-            }
         }
     }
 }

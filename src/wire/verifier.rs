@@ -361,7 +361,7 @@ impl Verifier {
             self.ungreeted = Some(ungreeted);
             return Err(if removed { Refusal::UnknownSender } else { Refusal::Stale });
         }
-        let message = decode(&signed[HEAD_BYTES..]).ok_or(Refusal::Message)?;
+        let message: Message = decode(&signed[HEAD_BYTES..]).ok_or(Refusal::Message)?;
         let session = match self.sessions[from.index()] {
             None => Session::begin(incarnation, nonce, sequence),
             Some(session) => session.after(incarnation, nonce, sequence).inspect_err(|refusal| {

@@ -16,13 +16,10 @@ use self::coverage::{Coverage, Devices};
 use self::table::{ENTRIES_MAX, Entry, Happened, Stage, Table};
 use crate::agent::worker::{WORKER_STACK_BYTES, Worker};
 use crate::base::limits::{LOCKSPACES_MAX, NODES_MAX};
-use crate::base::{
-    Incarnations, LockspaceCommand, LockspaceError, LockspaceName, NodeId, NodeSet, Plock, PlockRequest, PlockResult,
-};
+use crate::base::{Incarnations, LockspaceCommand, LockspaceError, LockspaceName, NodeId, NodeSet};
 use crate::cluster::Event;
 use crate::config::Cluster;
 use crate::drv::dlm::files::{Files, System};
-use crate::drv::dlm::plock::{Info, Plocks};
 use crate::drv::dlm::uevent::{Uevent, Uevents};
 use crate::drv::dlm::{self, Dlm, OpenError, SEEN_MAX, Seen, Setup, Withdrawals};
 use crate::drv::os::{clock, process, root};
@@ -37,10 +34,6 @@ const SCAN_MS: u64 = 1_000;
 const REST: Duration = Duration::from_millis(10);
 /// Maximum joining lockspaces recorded between scans. The next scan finds any others.
 const ENTERING_MAX: usize = ENTRIES_MAX;
-
-/// Capacity of the POSIX lock request queue from the listener to the main loop. Further requests stay queued in the
-/// kernel.
-const REQUESTS_MAX: usize = 32;
 
 /// A job for the command thread.
 struct Job {
@@ -81,8 +74,6 @@ struct Shared {
 struct KernelState {
     table: Table,
     under_way: Option<LockspaceName>,
-    /// POSIX lock requests in the kernel's order.
-    requests: heapless::Deque<(PlockRequest, Plock), REQUESTS_MAX>,
     /// Entries for the event log. Those that do not fit are dropped.
     news: heapless::Deque<AgentEvent, ENTRIES_MAX>,
     waker: Option<Waker>,
@@ -100,7 +91,6 @@ pub struct Lockspaces {
     commands: Worker<Job, Done>,
     shared: Arc<Shared>,
     under_way: Option<UnderWay>,
-    plocks: Option<Arc<Plocks>>,
 }
 
 impl Lockspaces {
@@ -110,9 +100,6 @@ impl Lockspaces {
         let uevents = Uevents::open().map_err(CannotStart::Listen)?;
         // Boxed, because a closure is copied several times on its thread's small stack.
         let mut dlm = Box::new(Dlm::open(&setup(cluster, node)).map_err(CannotStart::Open)?);
-        let plocks =
-            Plocks::open().inspect_err(|error| log::warn!("{error}; POSIX locks (fcntl) on GFS2 will hang")).ok();
-        let plocks = plocks.map(Arc::new);
         let addresses = Mutex::new(addresses(cluster));
         let shared = Arc::new(Shared {
             state: Mutex::default(),
@@ -138,7 +125,6 @@ impl Lockspaces {
             shared: Arc::clone(&shared),
             files: System::new(),
             uevents,
-            plocks: plocks.clone(),
             withdrawals: Withdrawals::new(),
             coverage: Box::new(Coverage::new(cluster)),
         });
@@ -147,7 +133,7 @@ impl Lockspaces {
             .stack_size(LISTENER_STACK_BYTES)
             .spawn(move || listener.run())
             .map_err(CannotStart::Listen)?;
-        Ok(Lockspaces { commands, shared, under_way: None, plocks })
+        Ok(Lockspaces { commands, shared, under_way: None })
     }
 
     /// Switches to the addresses of another configuration.
@@ -199,13 +185,11 @@ impl Lockspaces {
         state.table.next_event(under_way).map(Happened::event)
     }
 
-    /// Ready when there is something to collect. Otherwise wakes the task later. POSIX lock requests count only if the
-    /// caller `takes_requests` now: any user can queue them, and the loop would spin at real-time priority.
-    pub fn poll_done(&self, cx: &mut Context<'_>, takes_requests: bool) -> Poll<()> {
+    /// Ready when there is something to collect. Otherwise wakes the task later.
+    pub fn poll_done(&self, cx: &mut Context<'_>) -> Poll<()> {
         let done = self.commands.poll_done(cx);
         let mut state = self.shared.state();
-        let has_request = takes_requests && !state.requests.is_empty();
-        if done.is_ready() || has_request || !state.news.is_empty() || state.table.has_event(state.under_way) {
+        if done.is_ready() || !state.news.is_empty() || state.table.has_event(state.under_way) {
             return Poll::Ready(());
         }
         match &mut state.waker {
@@ -218,19 +202,6 @@ impl Lockspaces {
     /// The next entry for the event log.
     pub fn take_news(&self) -> Option<AgentEvent> {
         self.shared.state().news.pop_front()
-    }
-
-    /// The next POSIX lock request.
-    pub fn take_request(&mut self) -> Option<(PlockRequest, Plock)> {
-        self.shared.state().requests.pop_front()
-    }
-
-    /// Sends the result of a POSIX lock request to the kernel.
-    pub fn answer(&self, request: PlockRequest, lock: &Plock, result: PlockResult) {
-        let Some(plocks) = &self.plocks else { return };
-        if let Err(error) = plocks.answer(&Info::answer_to(request, lock, result)) {
-            log::error!("cannot answer a POSIX lock request of process {}: {error}", lock.pid);
-        }
     }
 
     /// The lockspaces of this node, for the status.
@@ -285,7 +256,6 @@ struct Listener {
     shared: Arc<Shared>,
     files: System,
     uevents: Uevents,
-    plocks: Option<Arc<Plocks>>,
     withdrawals: Withdrawals,
     coverage: Box<Coverage>,
 }
@@ -311,52 +281,18 @@ impl Listener {
                     ),
                     Err(error) => log::error!("GFS2 {table} is withdrawing, and acknowledging that failed: {error}"),
                 });
-            } else if !self.take_requests() {
+            } else {
                 std::thread::sleep(REST);
             }
             self.wait(scan_ms.saturating_sub(clock::boottime_ms()));
         }
     }
 
-    /// Reads POSIX lock requests from the kernel while there is room. True if there were any.
-    fn take_requests(&mut self) -> bool {
-        let Some(plocks) = &self.plocks else { return false };
-        let mut any = false;
-        let taken = loop {
-            let mut state = self.shared.state();
-            if state.requests.is_full() {
-                break Ok(());
-            }
-            match plocks.take() {
-                Ok(None) => break Ok(()),
-                Ok(Some(info)) => {
-                    any = true;
-                    // Cannot fail, because there is room.
-                    let _ = state.requests.push_back(info.request());
-                    if let Some(waker) = state.waker.take() {
-                        waker.wake();
-                    }
-                }
-                Err(error) => break Err(error),
-            }
-        };
-        if let Err(error) = taken {
-            log::error!(
-                "can no longer read POSIX lock requests; processes that use fcntl locks on GFS2 will hang: {error}"
-            );
-            self.plocks = None;
-        }
-        any
-    }
-
     fn wait(&self, wait_ms: u64) {
         let time = Timespec { tv_sec: (wait_ms / 1_000) as i64, tv_nsec: (wait_ms % 1_000 * 1_000_000) as i64 };
         let uevents = PollFd::new(&self.uevents, PollFlags::IN);
         // Ignore the result: the caller checks the files anyway.
-        let _ = match &self.plocks {
-            Some(plocks) => poll(&mut [uevents, PollFd::new(&**plocks, PollFlags::IN)], Some(&time)),
-            None => poll(&mut [uevents], Some(&time)),
-        };
+        let _ = poll(&mut [uevents], Some(&time));
     }
 }
 

@@ -2,3 +2,4 @@
 
 pub(super) mod lockspace_info;
 pub(crate) mod lockspaces;
+pub(crate) mod plocks;

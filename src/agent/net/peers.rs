@@ -6,9 +6,11 @@ use super::mismatches::{Mismatches, Signs};
 use crate::base::limits::{FRAME_BYTES_MAX, NETWORKS_MAX, NODES_MAX};
 use crate::base::{ClusterId, ConfigStamp, Incarnation, NodeId, NodeSet, Nonce};
 use crate::cluster::Settings;
-use crate::config::Cluster;
+use crate::config::{Address, Cluster};
 use crate::drv::net::udp::{self, Socket};
 use crate::drv::os::clock;
+use crate::wire::envelope::MAGIC;
+use crate::wire::keys::KEYS;
 use crate::wire::{self, Drops, Envelope, Key, Keys, Message, Opened, Sequences, Ungreeted, Verifier, seal, sender};
 
 /// The sockets of this node, and the state needed to sign and verify frames.
@@ -31,6 +33,40 @@ pub struct Peers {
     signs: [Signs; NODES_MAX],
     /// When each node was last heard on each network; 0 if never.
     heard_ms: [[u64; NETWORKS_MAX]; NODES_MAX],
+}
+
+/// All that another thread needs to exchange frames with some peers.
+#[derive(Clone, PartialEq)]
+pub struct Contacts {
+    /// The valid keys.
+    pub keys: [Option<Key>; KEYS],
+    peers: heapless::Vec<Contact, NODES_MAX>,
+}
+
+/// A peer that has been heard.
+#[derive(Clone, PartialEq)]
+pub struct Contact {
+    /// The node.
+    pub node: NodeId,
+    /// Its incarnation.
+    pub incarnation: Incarnation,
+    /// Its nonce.
+    pub nonce: Nonce,
+    /// Its address on each network.
+    pub addresses: heapless::Vec<Address, NETWORKS_MAX>,
+    /// The index of the key that it used last.
+    key: usize,
+}
+
+impl Contacts {
+    /// No peers.
+    pub const NONE: Contacts = Contacts { keys: [const { None }; KEYS], peers: heapless::Vec::new() };
+
+    /// A peer, and a key that it has.
+    pub fn of(&self, node: NodeId) -> Option<(&Contact, &Key)> {
+        let peer = self.peers.iter().find(|peer| peer.node == node)?;
+        Some((peer, self.keys[peer.key].as_ref()?))
+    }
 }
 
 /// A socket cannot be bound.
@@ -118,6 +154,23 @@ impl Peers {
         self.verifier.keys()
     }
 
+    /// The contacts of those of these nodes that have been heard.
+    pub fn contacts(&self, cluster: &Cluster, nodes: NodeSet) -> Contacts {
+        let keys = self.keys();
+        let contact = |node: NodeId| {
+            let (incarnation, nonce) = self.verifier.session(node)?;
+            let key = keys.all().iter().position(|key| key.as_ref() == keys.shared_with(node) && key.is_some());
+            Some(Contact {
+                node,
+                incarnation,
+                nonce,
+                addresses: cluster.node(node)?.addresses.clone(),
+                key: key.unwrap_or(0),
+            })
+        };
+        Contacts { keys: keys.all().clone(), peers: nodes.iter().filter_map(contact).collect() }
+    }
+
     /// Sends a message to each of these nodes, on every common network.
     pub fn send(&mut self, to: NodeSet, incarnation: Incarnation, message: &Message) {
         for node in to.iter() {
@@ -172,7 +225,7 @@ impl Peers {
         let (length, ip) = self.sockets.get_mut(network)?.receive(&mut self.received)?;
         self.arrived += 1;
         let frame = &self.received[..length];
-        let claimed = sender(frame);
+        let claimed = sender(MAGIC, frame);
         let addresses = claimed.map(|node| &self.addresses[node.index()]);
         let is_its_own = addresses.is_some_and(|addresses| addresses.iter().any(|address| address.ip() == ip));
         // Datagrams without our header are cheap to reject and must not consume the rate limit for removed nodes.

@@ -101,11 +101,6 @@ impl EventLog {
         self.ring.record(now_ms, AgentEvent::OutputLine(service, Text::of(line)));
     }
 
-    /// Logs that fcntl failed with ENOLCK.
-    pub fn note_plock_refused(&mut self, now_ms: u64, unlocks: bool) {
-        self.ring.record(now_ms, AgentEvent::PlockRefused { unlocks });
-    }
-
     /// Logs the departures that an activation at this time has completed.
     fn note_fenced(&mut self, at_ms: u64, departures: &[Departure]) {
         for departure in departures.iter().filter(|departure| departure.activated_ms == Some(at_ms)) {

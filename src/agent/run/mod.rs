@@ -18,8 +18,8 @@ use rustix::event::{PollFd, PollFlags};
 use super::config::config_area::ConfigArea;
 use super::config::config_file::ConfigFile;
 use super::config::reconfigure::Configs;
-use super::dlm::lockspaces::table::ENTRIES_MAX;
 use super::dlm::lockspaces::{CannotStart, Lockspaces};
+use super::dlm::plocks::PlockThread;
 use super::host::sleep::Sleeper;
 use super::host::system::Host;
 use super::host::{early, memory, watchdog};
@@ -43,14 +43,14 @@ use crate::api::absence;
 use crate::base::trace::Ring;
 use crate::base::{Incarnation, LockspaceError, NodeFailure, NodeId, Nonce, PrKey, Version};
 use crate::cluster::event::{Action, Actions, Boot, Event, Score, System};
-use crate::cluster::plocks::Plocks;
+use crate::cluster::plocks::report::Report;
 use crate::cluster::trace::Trace;
 use crate::cluster::{Node, Settings};
 use crate::config::Cluster;
 use crate::config::check::EXAMPLE_KEY;
 use crate::drv::disk::claim::Claim;
 use crate::drv::dlm::OpenError;
-use crate::drv::dlm::plock;
+use crate::drv::dlm::plock::Device;
 use crate::drv::net::udp::DATAGRAMS_PER_TURN;
 use crate::drv::os::{clock, process, program, reset, zone};
 use crate::heuristics::Note;
@@ -100,9 +100,9 @@ pub struct Agent {
     node: Box<Node>,
     actions: Box<Actions>,
     log: Box<Ring<Trace>>,
-    plocks: Box<Plocks>,
-    /// Ids of the lockspaces that the kernel had joined at the last check.
-    joined: heapless::Vec<u32, ENTRIES_MAX>,
+    /// `None` in emulation, which has no cluster file systems.
+    plocks: Option<PlockThread>,
+    plock_report: Box<Report>,
     machine: Box<Machine>,
     probes: Box<Probes>,
     /// The score last reported to the core.
@@ -221,14 +221,17 @@ impl Agent {
         };
         let mut gossip = Box::new(Gossip::new(node, Version::written(VERSION)));
         last_words.into_iter().for_each(|words| gossip.learn(words));
-        let mut plocks = Box::new(Plocks::new(node));
-        plocks.client.closes_interrupt = !plock::kernel_cancels();
+        let device = machine
+            .lockspaces
+            .as_ref()
+            .map(|_| Device::open().inspect_err(|error| log::warn!("{error}; POSIX locks (fcntl) on GFS2 will hang")));
+        let plocks = (!emulated).then(|| PlockThread::start(&cluster, node, nonce, device)).transpose()?;
         let mut agent = Agent {
             node: Box::new(Node::new(Settings::from_cluster(&cluster), boot, now_ms)),
             actions: Box::new(Actions::new()),
             log: Box::new(Ring::new()),
             plocks,
-            joined: heapless::Vec::new(),
+            plock_report: Box::new(Report::new(cluster.locks)),
             machine: Box::new(machine),
             score: probes.score(),
             probes: Box::new(probes),
@@ -342,7 +345,7 @@ impl Agent {
     fn wake_ms(&self, now_ms: u64) -> u64 {
         let mut wake_ms = self.probes.tracker().deadline_ms().min(self.resources.deadline_ms(now_ms));
         if self.leaving != Leaving::Gone {
-            wake_ms = wake_ms.min(self.node.deadline_ms()).min(self.plocks.deadline_ms());
+            wake_ms = wake_ms.min(self.node.deadline_ms());
         }
         if self.console_pending {
             wake_ms = wake_ms.min(now_ms + CONSOLE_RETRY_MS);
@@ -356,7 +359,7 @@ impl Agent {
         if self.read_after_ms > now_ms {
             wake_ms = wake_ms.min(self.read_after_ms);
         }
-        if !self.machine.refused.is_empty() {
+        if !self.machine.refused.is_empty() || self.plocks.as_ref().is_some_and(PlockThread::is_pending) {
             wake_ms = now_ms;
         }
         // Anything that is due already runs in the next millisecond. A real-time loop that never waits starves the
@@ -384,7 +387,7 @@ impl Agent {
             ready |= area.poll_done(cx).is_ready();
         }
         if let Some(lockspaces) = &self.machine.lockspaces {
-            ready |= lockspaces.poll_done(cx, self.takes_plock_requests()).is_ready();
+            ready |= lockspaces.poll_done(cx).is_ready();
         }
         ready |= self.machine.disks.poll(cx);
         ready |= self.probes.poll(cx) | self.uplink.poll(cx);
@@ -471,9 +474,6 @@ impl Agent {
                     Some(None) => self.greet(network),
                     Some(Some(Opened { from, incarnation, nonce, message })) => match &message {
                         Message::ConfigAsk { .. } | Message::ConfigChunk { .. } => self.config_frame(from, &message),
-                        Message::PlockRequests { .. } | Message::PlockAnswers { .. } => {
-                            self.plock_frame((from, incarnation), &message);
-                        }
                         Message::About { version, failures } => self.gossip.hear(from, *version, *failures),
                         Message::NodeFailure(failure) => self.gossip.learn(*failure),
                         message => self.step(Event::Frame { from, incarnation, nonce, message }),

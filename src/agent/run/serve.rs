@@ -54,7 +54,7 @@ impl Agent {
             configs,
             consoles,
             server,
-            plocks,
+            plock_report,
             leaving,
             pace,
             mismatches,
@@ -90,7 +90,7 @@ impl Agent {
                 heuristics: tracker,
                 mounts: machine.workload.mounts(),
                 lockspaces: &lockspace_info::gather(node, machine.lockspaces.as_ref()),
-                plocks,
+                plocks: plock_report,
                 services: ServiceInfo {
                     overview: node.service_overview(),
                     pending: node.pending_service_request(),

@@ -33,14 +33,6 @@ impl Lone {
     fn lockspaces(&self) -> &Lockspaces {
         self.machine.lockspaces.as_ref().unwrap()
     }
-
-    /// Takes turns until the loop would sleep. False if it never would.
-    fn comes_to_rest(&mut self) -> bool {
-        (0..1000).any(|_| {
-            self.turn();
-            !self.has_work(&mut Context::from_waker(Waker::noop()))
-        })
-    }
 }
 
 impl Deref for Lone {
@@ -60,22 +52,6 @@ impl Drop for Lone {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.dir);
     }
-}
-
-#[test]
-fn lock_requests_are_work_only_while_they_can_be_taken() {
-    let mut agent = Lone::start("plocks");
-    // Without a coordinator no request is answered.
-    for byte in 0..200 {
-        let (is_taken, is_queued) = (agent.plocks.client.has_room(), agent.lockspaces().fake_request(byte));
-        assert!(!is_taken || (is_queued && agent.has_work(&mut Context::from_waker(Waker::noop()))));
-        assert!(agent.comes_to_rest(), "with {byte} waiting requests");
-    }
-    assert!(!agent.lockspaces().fake_request(200), "the queue is full");
-
-    let mut agent = Lone::start("plocks-gone");
-    agent.leaving = Leaving::Gone;
-    assert!(agent.lockspaces().fake_request(0) && agent.comes_to_rest());
 }
 
 #[test]

@@ -62,8 +62,8 @@ const DLM_TOOL_USAGE: &str = "\
 usage: dlm_tool <command>
     ls [lockspace]     Display the lockspaces and their members
     status             Display quorum and the members of the cluster
-    plocks <lockspace> Display POSIX locks: on the coordinator those of all
-                       nodes, elsewhere this node's
+    plocks <lockspace> Display POSIX locks: this node's, and on the
+                       coordinator all in files that several nodes use
 ";
 
 fn dlm_tool(socket: Option<&str>, args: &[&str]) -> ExitCode {

@@ -89,8 +89,7 @@ impl Node {
                     step.trace(Trace::Removed(config));
                 }
             }
-            // Handled by the agent, which gives the first two to `cluster::plocks`.
-            Message::PlockRequests { .. } | Message::PlockAnswers { .. } => {}
+            // Handled by the agent.
             Message::ConfigAsk { .. } | Message::ConfigChunk { .. } => {}
             Message::About { .. } | Message::NodeFailure(_) => {}
         }

@@ -1,381 +1,337 @@
-//! The server for POSIX locks, which runs on the coordinator: one table with the locks of all nodes. It is empty at the
-//! beginning of a term, and then filled by the reports of all members.
+//! The server for POSIX locks, which runs on the coordinator. It knows which members use each file, delegates a file
+//! that only one uses, and decides on the locks of all others. It begins each term empty, and is filled by the reports
+//! of all members.
 
-use heapless::Vec;
+use core::ops::Bound;
 
-use super::REPEAT_MS;
-use super::table::{Entry, Full, Table};
-use crate::base::limits::{NODES_MAX, PLOCK_ENTRIES_MAX, PLOCK_WAITERS_MAX, PLOCKS_MAX};
-use crate::base::{
-    Incarnation, NodeId, NodeSet, PLOCK_ITEMS, Plock, PlockAnswer, PlockItem, PlockRequest, PlockResult, Term, View,
-};
-use crate::wire::Message;
+use super::doubts::Doubts;
+use super::limits::{SHARES, WINDOW};
+use super::streams::{End, Streams};
+use super::table::{Released, Table};
+use crate::base::limits::NODES_MAX;
+use crate::base::slab::Memory;
+use crate::base::tree::{Item, Tree};
+use crate::base::{FileId, Incarnation, NodeId, NodeSet, Plock, PlockRequest, PlockUsage, Term, View};
+use crate::config::Locks;
+use crate::wire::plocks::{Batch, Body, Frame, Opening, Probe, ToClient, ToServer};
 
-/// A request that is blocked by a conflicting lock, or whose result is not yet in a batch of answers.
-#[derive(Debug, Clone, Copy)]
-pub struct Waiter {
-    /// The node of the process.
-    pub node: NodeId,
-    op: u32,
-    /// The requested lock.
-    pub lock: Plock,
-    /// The result, once the wait is over.
-    outcome: Option<PlockResult>,
+/// A member's use of a file.
+#[derive(Clone, Copy)]
+struct Use {
+    opening: Opening,
+    node: NodeId,
+    stage: Stage,
 }
 
-/// The streams from and to one member.
-#[derive(Debug, Clone)]
+#[derive(Clone, Copy, PartialEq)]
+enum Stage {
+    /// Its `Open` is not answered, because the file is being recalled from another member.
+    Opening,
+    /// Its locks and waiters are in the table.
+    Shared,
+    /// It decides alone.
+    Delegated,
+    /// It decides alone until it has returned the file.
+    Recalled,
+}
+
+impl Item for Use {
+    type Key = (FileId, u8);
+
+    fn key(&self) -> Self::Key {
+        (self.opening.file, self.node.get())
+    }
+}
+
+#[derive(Clone, Copy, Default)]
 struct Member {
     incarnation: Incarnation,
-    /// The member has reported all locks that it holds.
-    ready: bool,
-    /// Number of the last batch that was carried out.
-    received_batch: u32,
-    /// That batch has to be acknowledged.
-    ack_due: bool,
-    /// Number of the last batch of answers.
-    batch: u32,
-    /// That batch, until it is acknowledged.
-    answers: Option<[Option<PlockAnswer>; PLOCK_ITEMS]>,
-    /// When the next message may be sent.
-    next_ms: u64,
-    /// Table entries reserved for this member: the most locks it could report to a new coordinator. Until it has
-    /// acknowledged an answer, it may report locks that are no longer in the table.
-    reserved: usize,
+    /// The size of its own pool.
+    pool: u32,
+    /// Never less than the member believes, because it lowers its own before it tells.
+    allowance: u32,
+    usage: PlockUsage,
+    /// The members whose last usage it has not been sent.
+    untold: NodeSet,
 }
 
-/// Serves the requests of all members while this node is the coordinator.
-#[derive(Debug)]
-pub struct Server {
+/// Serves all members while this node is the coordinator.
+pub struct Server<M: Memory> {
     /// The term in which this node is the coordinator; `None` if another node is.
     term: Option<Term>,
     /// The view is active and quorate.
     active: bool,
-    members: [Option<Member>; NODES_MAX],
-    table: Table<PLOCK_ENTRIES_MAX>,
-    /// A member reported a lock that did not fit. No lock is granted in this term, since it could conflict with that
-    /// one.
-    overfull: bool,
-    waiters: Vec<Waiter, PLOCK_WAITERS_MAX>,
+    /// The number of configured nodes.
+    nodes: u32,
+    members: NodeSet,
+    /// The members that have been asked for their reports, and those that have completed them.
+    asked: NodeSet,
+    ready: NodeSet,
+    states: [Member; NODES_MAX],
+    uses: Tree<Use, M>,
+    /// The locks and waiters of the shared files.
+    pub table: Table<M>,
+    doubts: Doubts<M>,
+    streams: Streams<ToClient, M>,
 }
 
-impl Server {
-    /// A server that is not in use, because another node is the coordinator.
-    pub const fn new() -> Server {
-        Server {
+impl<M: Memory> Server<M> {
+    /// A server that is not in use, with room for all that the members can hold.
+    pub fn new(limits: &Locks) -> Option<Self> {
+        let entries = limits.max as usize + NODES_MAX * 2 * WINDOW;
+        Some(Server {
             term: None,
             active: false,
-            members: [const { None }; NODES_MAX],
-            table: Table::new(),
-            overfull: false,
-            waiters: Vec::new(),
-        }
+            nodes: 0,
+            members: NodeSet::EMPTY,
+            asked: NodeSet::EMPTY,
+            ready: NodeSet::EMPTY,
+            states: [Member::default(); NODES_MAX],
+            // Members also keep files in which they have no lock.
+            uses: Tree::new(2 * entries)?,
+            table: Table::new(entries)?,
+            doubts: Doubts::new(entries / 2)?,
+            // A file may be delegated and recalled before its member has read either.
+            streams: Streams::new(End::Server, 4 * entries)?,
+        })
     }
 
-    /// Is this node the coordinator?
-    pub fn is_coordinator(&self) -> bool {
-        self.term.is_some()
-    }
-
-    /// Members that have not reported all their locks. No request is served until they have.
+    /// The members whose reports are awaited. Nothing is served until they have come.
     pub fn missing_reports(&self) -> NodeSet {
-        let members = self.members.iter().enumerate();
-        let silent = members.filter(|(_, member)| member.as_ref().is_some_and(|member| !member.ready));
-        silent.filter_map(|(index, _)| NodeId::new(index as u8 + 1)).collect()
+        self.asked.without(self.ready)
     }
 
-    /// All locks.
-    pub fn locks(&self) -> &[Entry] {
-        self.table.entries()
+    /// Have the members reported more than fits, because an earlier coordinator had a larger pool? A lock that was lost
+    /// could be granted again, so the server is silent for the rest of its term.
+    pub fn has_overflowed(&self) -> bool {
+        self.table.has_overflowed()
+            || self.uses.has_overflowed()
+            || self.doubts.has_overflowed()
+            || self.streams.has_overflowed()
     }
 
-    /// Requests blocked by a conflicting lock.
-    pub fn waiters(&self) -> impl Iterator<Item = &Waiter> {
-        self.waiters.iter().filter(|waiter| waiter.outcome.is_none())
+    /// Does the server know the files and locks of all nodes that can write to the disks?
+    fn serves(&self) -> bool {
+        self.active && self.ready == self.members
     }
 
-    /// Ends the term. The table is emptied, because another coordinator may grant locks that this one does not learn
-    /// of.
-    pub fn end(&mut self) {
-        if self.is_coordinator() {
-            (self.term, self.active, self.overfull) = (None, false, false);
-            self.members = [const { None }; NODES_MAX];
-            self.table.retain(|_| false);
-            self.waiters.clear();
+    /// Follows a view of which this node is the coordinator, or none. `active`: the view is quorate and active, so
+    /// nodes outside it cannot write any more. `nodes`: the number of configured nodes.
+    pub fn follow(&mut self, view: Option<&View>, active: bool, nodes: u32) {
+        if self.term != view.map(|view| view.id.term) {
+            // Another node may coordinate in between, and grant locks that this one does not learn of.
+            self.term = view.map(|view| view.id.term);
+            (self.members, self.asked, self.ready) = (NodeSet::EMPTY, NodeSet::EMPTY, NodeSet::EMPTY);
+            self.uses.clear();
+            self.table.clear();
+            self.doubts.clear();
+            self.streams.clear();
         }
-    }
-
-    /// Follows a view of which this node is the coordinator. `active`: the view is quorate and active, so nodes
-    /// outside it cannot write any more.
-    pub fn follow(&mut self, now_ms: u64, view: &View, active: bool) {
-        if self.term != Some(view.id.term) {
-            // Another node may have coordinated in between, and granted locks that are missing from this table.
-            self.end();
-            self.term = Some(view.id.term);
-        }
-        for index in 0..NODES_MAX {
-            let Some(node) = NodeId::new(index as u8 + 1) else { continue };
-            let incarnation = view.members.contains(node).then(|| view.incarnations.of(node));
-            let place = &mut self.members[index];
-            if place.as_ref().map(|member| member.incarnation) == incarnation {
-                continue;
+        (self.active, self.nodes) = (active, nodes);
+        let Some(view) = view else { return };
+        let is_used = !self.asked.is_empty();
+        for node in self.members.iter() {
+            if !view.has_member(node, self.states[node.index()].incarnation) {
+                self.forget(node);
             }
-            if place.is_some() {
-                // The locks of a former member are void once the view is active, and no request is served before
-                // that.
-                self.table.retain(|entry| entry.node != node);
-                self.waiters.retain(|waiter| waiter.node != node);
-            }
-            *place = incarnation.map(|incarnation| Member {
-                incarnation,
-                ready: false,
-                received_batch: 0,
-                ack_due: false,
-                batch: 0,
-                answers: None,
-                next_ms: now_ms,
-                reserved: 0,
-            });
         }
-        self.active = active;
-        self.serve_waiters(now_ms);
+        for node in view.members.without(self.members).iter() {
+            let incarnation = view.incarnations.of(node);
+            self.states[node.index()] = Member { incarnation, untold: view.members, ..Member::default() };
+            // The others may still know the usage of its last incarnation.
+            self.states.iter_mut().for_each(|state| state.untold.insert(node));
+        }
+        self.members = view.members;
+        if is_used {
+            self.ask_for_reports();
+        }
+        self.resume();
     }
 
-    /// Handles a member's batch of requests. `received_batch`: the last batch of answers that it has received.
-    pub fn take_requests(
-        &mut self,
-        now_ms: u64,
-        from: (NodeId, Incarnation),
-        (batch, items): (u32, &[Option<PlockItem>; PLOCK_ITEMS]),
-        received_batch: u32,
-        term: Term,
-    ) {
+    /// Forgets a former member. Its locks are void once the view is active, and nothing is served before that.
+    fn forget(&mut self, node: NodeId) {
+        [&mut self.members, &mut self.asked, &mut self.ready].into_iter().for_each(|set| set.remove(node));
+        self.streams.reset(node);
+        let mut from = Bound::Unbounded;
+        while let Some(found) = self.uses.seek(from, 0) {
+            from = Bound::Excluded(found.key());
+            if found.node == node {
+                self.close(node, found.opening.file);
+            }
+        }
+    }
+
+    fn ask_for_reports(&mut self) {
+        self.members.without(self.asked).iter().for_each(|node| self.streams.push(node, ToClient::Report));
+        self.asked = self.members;
+    }
+
+    /// Handles a member's batch. Apart from its report, its items are left to be repeated while nothing is served.
+    pub fn receive(&mut self, now_ms: u64, from: (NodeId, Incarnation), term: Term, batch: &Batch<ToServer>) {
         let (node, incarnation) = from;
-        if self.term != Some(term) {
+        let is_member = self.members.contains(node) && self.states[node.index()].incarnation == incarnation;
+        if self.term != Some(term) || !is_member {
             return;
         }
-        let serves = self.serves();
-        let Some(member) = self.members[node.index()].as_mut().filter(|member| member.incarnation == incarnation)
-        else {
+        self.ask_for_reports();
+        let mut count = 0;
+        for item in self.streams.receive(now_ms, node, batch) {
+            if self.ready.contains(node) && !self.serves() {
+                break;
+            }
+            self.carry_out(now_ms, node, *item);
+            count += 1;
+        }
+        self.streams.taken(now_ms, node, count);
+    }
+
+    fn carry_out(&mut self, now_ms: u64, node: NodeId, item: ToServer) {
+        match item {
+            ToServer::Has { file: opening, delegated } => {
+                self.uses.put(Use { opening, node, stage: if delegated { Stage::Delegated } else { Stage::Shared } });
+            }
+            ToServer::Holds(lock) => _ = self.table.lock(&lock),
+            ToServer::Waits(lock) => self.table.waiters.add(now_ms, &lock),
+            ToServer::Downgrades(lock) => self.doubts.downgrades.add(now_ms, &lock),
+            ToServer::Unlocks(lock) => self.doubts.unlocks.add(now_ms, &lock),
+            ToServer::Ready { allowance, pool } => {
+                self.states[node.index()] = Member { allowance, pool, ..self.states[node.index()] };
+                self.ready.insert(node);
+                self.resume();
+            }
+            ToServer::Open(opening) => {
+                self.uses.put(Use { opening, node, stage: Stage::Opening });
+                self.settle(opening.file);
+            }
+            ToServer::Close(file) => {
+                self.close(node, file);
+                self.wake(Released::all(file));
+                self.settle(file);
+            }
+            ToServer::Returned(file) => {
+                if let Some(found) = self.uses.get((file, node.get())) {
+                    self.uses.put(Use { stage: Stage::Shared, ..found });
+                }
+                self.settle(file);
+            }
+            ToServer::Request { op, request, lock } => self.request(now_ms, op, request, &lock),
+            ToServer::Wants(entries) => self.allow(node, entries),
+            ToServer::Usage(usage) => {
+                self.states[node.index()].usage = usage;
+                self.members.iter().for_each(|other| self.states[other.index()].untold.insert(node));
+            }
+            ToServer::Probe(probe) => {
+                if let Some(lock) = self.table.conflict(&probe.lock).filter(|lock| self.streams.keeps_up(lock.node)) {
+                    self.streams.push(lock.node, ToClient::Probe(Probe { lock, ..probe }));
+                }
+            }
+        }
+    }
+
+    fn request(&mut self, now_ms: u64, op: u32, request: PlockRequest, lock: &Plock) {
+        // The request has crossed a `Delegated`, and the member carries it out itself.
+        if self.uses.get((lock.file(), lock.node.get())).is_none_or(|found| found.stage != Stage::Shared) {
             return;
-        };
-        if received_batch == member.batch {
-            member.answers = None;
         }
-        // Answers must go out in the order in which the table changed: otherwise the member's own table could differ
-        // from this one.
-        let acknowledged = self.reserve(node);
-        let Some(member) = &mut self.members[node.index()] else { return };
-        let has_requests = items.iter().flatten().any(|item| matches!(item, PlockItem::Request { .. }));
-        if batch == member.received_batch && batch > 0 {
-            // The batch was retransmitted, so the acknowledgement was lost.
-            member.ack_due = true;
-        } else if batch == member.received_batch + 1 && acknowledged && (serves || !has_requests) {
-            (member.received_batch, member.ack_due) = (batch, true);
-            let mut answers = Vec::<PlockAnswer, PLOCK_ITEMS>::new();
-            for item in items.iter().flatten() {
-                if let Some(answer) = self.carry_out(node, item) {
-                    // There are at most as many answers as items.
-                    let _ = answers.push(answer);
+        let result = self.table.decide(request, lock);
+        self.streams.push(lock.node, ToClient::Answer { op, result });
+        if let Some(released) = self.table.record(now_ms, request, lock, result) {
+            self.wake(released);
+        }
+    }
+
+    fn wake(&mut self, mut released: Released) {
+        while let Some(lock) = self.table.grant_next(&mut released) {
+            self.streams.push(lock.node, ToClient::Granted(lock));
+        }
+    }
+
+    fn close(&mut self, node: NodeId, file: FileId) {
+        self.uses.remove((file, node.get()));
+        self.table.remove_node(file, node);
+    }
+
+    /// Takes the next step towards this: a file that one member uses is delegated to it, and any other is shared.
+    fn settle(&mut self, file: FileId) {
+        let uses: heapless::Vec<Use, NODES_MAX> = self.uses.range((file, 0)..=(file, u8::MAX), 0).collect();
+        let is_away = uses.iter().any(|found| matches!(found.stage, Stage::Delegated | Stage::Recalled));
+        for found in &uses {
+            let (stage, item) = match (found.stage, uses.len()) {
+                (Stage::Opening | Stage::Shared, 1) => {
+                    // The member has heard all answers before it hears this, so its own record is complete.
+                    self.table.remove_node(file, found.node);
+                    (Stage::Delegated, ToClient::Delegated(found.opening))
                 }
-            }
-            self.answer(now_ms, node, &answers);
-        }
-        self.serve_waiters(now_ms);
-        self.reserve(node);
-    }
-
-    /// Once a member has acknowledged all answers, reserves only as many entries as it has locks. Returns whether all
-    /// answers are acknowledged.
-    fn reserve(&mut self, node: NodeId) -> bool {
-        let Some(member) = &mut self.members[node.index()] else { return false };
-        let unsent = self.waiters.iter().any(|waiter| waiter.node == node && waiter.outcome.is_some());
-        let acknowledged = member.answers.is_none() && !unsent;
-        if acknowledged {
-            member.reserved = self.table.count(node);
-        }
-        acknowledged
-    }
-
-    /// Entries reserved for all members.
-    fn reserved(&self) -> usize {
-        self.members.iter().flatten().map(|member| member.reserved).sum()
-    }
-
-    /// Is the table full, so that new locks fail with ENOLCK?
-    pub fn is_full(&self) -> bool {
-        self.overfull || self.reserved() >= PLOCKS_MAX
-    }
-
-    /// Do the members hold more locks than fit? Then none is granted until another node becomes the coordinator.
-    pub fn is_overfull(&self) -> bool {
-        self.overfull
-    }
-
-    /// Changes a member's entries, unless that needs more than `limit` entries for all members. Entries reserved for
-    /// other members count as used, so that everything the members report fits into the table of a new coordinator.
-    fn change(
-        &mut self,
-        node: NodeId,
-        limit: usize,
-        change: impl FnOnce(&mut Table<PLOCK_ENTRIES_MAX>, usize) -> Result<(), Full>,
-    ) -> Result<(), Full> {
-        let reserved = self.reserved();
-        let Some(member) = &mut self.members[node.index()] else { return Err(Full) };
-        let node_limit = member.reserved + limit.saturating_sub(reserved);
-        change(&mut self.table, node_limit)?;
-        member.reserved = member.reserved.max(self.table.count(node));
-        Ok(())
-    }
-
-    fn lock(&mut self, node: NodeId, lock: &Plock) -> Result<(), Full> {
-        if self.overfull {
-            return Err(Full);
-        }
-        self.change(node, PLOCKS_MAX, |table, node_limit| table.lock(node, lock, node_limit))
-    }
-
-    /// Are requests served? Only while the table has the locks of all nodes that can write to the disks.
-    pub fn serves(&self) -> bool {
-        self.active && self.members.iter().flatten().all(|member| member.ready)
-    }
-
-    /// Carries out one item of a batch. Returns the answer, if there is one now.
-    fn carry_out(&mut self, node: NodeId, item: &PlockItem) -> Option<PlockAnswer> {
-        match *item {
-            PlockItem::Holds(lock) => {
-                // Always fits, unless the previous coordinator ran a version with a larger table.
-                let recorded =
-                    self.change(node, PLOCK_ENTRIES_MAX, |table, node_limit| table.lock(node, &lock, node_limit));
-                self.overfull |= recorded.is_err();
-                None
-            }
-            PlockItem::Ready => {
-                if let Some(member) = &mut self.members[node.index()] {
-                    member.ready = true;
-                }
-                None
-            }
-            PlockItem::Leaves(lockspace) => {
-                self.table.retain(|entry| entry.node != node || entry.lock.lockspace != lockspace);
-                self.waiters.retain(|waiter| waiter.node != node || waiter.lock.lockspace != lockspace);
-                None
-            }
-            PlockItem::Request { op, request, lock } => {
-                self.request(node, op, request, &lock).map(|result| PlockAnswer { op, result })
-            }
+                (Stage::Delegated, 2..) => (Stage::Recalled, ToClient::Recall(found.opening)),
+                (Stage::Opening, _) if !is_away => (Stage::Shared, ToClient::Shared(found.opening)),
+                _ => continue,
+            };
+            self.uses.put(Use { stage, ..*found });
+            self.streams.push(found.node, item);
         }
     }
 
-    /// Carries out a request. `None` if the answer follows later, or if the request has none.
-    fn request(&mut self, node: NodeId, op: u32, request: PlockRequest, lock: &Plock) -> Option<PlockResult> {
-        match request {
-            PlockRequest::Get => Some(match self.table.conflicting(node, lock) {
-                None => PlockResult::Free,
-                Some(entry) => PlockResult::Conflict { node: entry.node, lock: entry.lock },
-            }),
-            PlockRequest::Cancel => {
-                let waits = |waiter: &Waiter| waiter.node == node && waiter.lock == *lock && waiter.outcome.is_none();
-                let place = self.waiters.iter().position(waits);
-                Some(place.map_or(PlockResult::Free, |place| {
-                    self.waiters.remove(place);
-                    PlockResult::Done
-                }))
-            }
-            PlockRequest::Other(_) => Some(PlockResult::NoRoom),
-            PlockRequest::Unlock { closes: false } => {
-                Some(result(
-                    self.change(node, PLOCK_ENTRIES_MAX, |table, node_limit| table.unlock(node, lock, node_limit)),
-                ))
-            }
-            PlockRequest::Unlock { closes: true } => {
-                self.table.retain(|entry| !entry.is_owners(node, lock));
-                // Other threads of the process may wait for a lock on this file. A lock granted now would outlive the
-                // close.
-                let is_closed = |waiter: &&mut Waiter| {
-                    waiter.node == node && waiter.lock.owner == lock.owner && waiter.lock.same_file(lock)
-                };
-                self.waiters.iter_mut().filter(is_closed).for_each(|waiter| waiter.outcome = Some(PlockResult::Busy));
-                None
-            }
-            PlockRequest::Lock { waits } => match (self.table.conflicting(node, lock), waits) {
-                (None, _) => Some(result(self.lock(node, lock))),
-                (Some(_), false) => Some(PlockResult::Busy),
-                (Some(_), true) => {
-                    let waiter = Waiter { node, op, lock: *lock, outcome: None };
-                    self.waiters.push(waiter).is_err().then_some(PlockResult::NoRoom)
-                }
-            },
-        }
-    }
-
-    /// Grants waiting requests in arrival order, and builds batches of answers for the members that have acknowledged
-    /// their last one.
-    fn serve_waiters(&mut self, now_ms: u64) {
+    /// Catches up on all files if the server has begun to serve: members may have gone, with their locks.
+    fn resume(&mut self) {
         if !self.serves() {
             return;
         }
-        for place in 0..self.waiters.len() {
-            let Waiter { node, lock, outcome, .. } = self.waiters[place];
-            if outcome.is_none() && self.table.conflicting(node, &lock).is_none() {
-                self.waiters[place].outcome = Some(result(self.lock(node, &lock)));
-            }
-        }
-        for index in 0..NODES_MAX {
-            let Some(node) = NodeId::new(index as u8 + 1) else { continue };
-            if self.members[index].as_ref().is_none_or(|member| member.answers.is_some()) {
-                continue;
-            }
-            let mut answers = Vec::<PlockAnswer, PLOCK_ITEMS>::new();
-            self.waiters.retain(|waiter| {
-                let Some(result) = waiter.outcome.filter(|_| waiter.node == node) else { return true };
-                // A result that does not fit is kept for the next batch.
-                answers.push(PlockAnswer { op: waiter.op, result }).is_err()
-            });
-            self.answer(now_ms, node, &answers);
+        self.repeat_downgrades();
+        let mut from = Bound::Unbounded;
+        while let Some(Use { opening: Opening { file, .. }, .. }) = self.uses.seek(from, 0) {
+            from = Bound::Excluded((file, u8::MAX));
+            self.wake(Released::all(file));
+            self.settle(file);
         }
     }
 
-    /// Builds the next batch of answers to a member.
-    fn answer(&mut self, now_ms: u64, node: NodeId, answers: &[PlockAnswer]) {
-        let Some(member) = self.members[node.index()].as_mut().filter(|_| !answers.is_empty()) else { return };
-        let mut batch = [None; PLOCK_ITEMS];
-        batch.iter_mut().zip(answers).for_each(|(place, answer)| *place = Some(*answer));
-        member.batch += 1;
-        member.answers = Some(batch);
-        member.next_ms = now_ms;
+    /// The last coordinator may have granted a downgrade, and let another reader in, without the owner knowing. If the
+    /// request failed now, the owner would rely on its write lock beside that reader. So downgrades come before all
+    /// other requests. One that was granted before can be in conflict only with another one that is not repeated yet.
+    fn repeat_downgrades(&mut self) {
+        while let Some(lock) = self.doubts.take_downgrade(&self.table) {
+            // Its node may have left the view since its report.
+            if self.uses.get((lock.file(), lock.node.get())).is_some() {
+                self.table.lock(&lock);
+                if self.table.waiters.take(&lock) {
+                    self.streams.push(lock.node, ToClient::Granted(lock));
+                }
+            }
+        }
+        self.doubts.clear();
     }
 
-    /// The next message that is due, and its receiver.
-    pub fn next_message(&mut self, now_ms: u64) -> Option<(NodeId, Message)> {
-        let term = self.term?;
-        let due = |member: &Member| {
-            member.ack_due || (now_ms >= member.next_ms && (member.answers.is_some() || !member.ready))
-        };
-        let index = self.members.iter().position(|member| member.as_ref().is_some_and(due))?;
-        let member = self.members[index].as_mut()?;
-        (member.ack_due, member.next_ms) = (false, now_ms + REPEAT_MS);
-        let (incarnation, batch, received_batch) = (member.incarnation, member.batch, member.received_batch);
-        let answers = member.answers.unwrap_or([None; PLOCK_ITEMS]);
-        Some((
-            NodeId::new(index as u8 + 1)?,
-            Message::PlockAnswers { term, incarnation, batch, answers, received_batch },
-        ))
+    /// Changes a member's allowance. All allowances fit into the smallest pool, so that any member can take over as the
+    /// coordinator, and a share is kept for every other configured node.
+    fn allow(&mut self, node: NodeId, wanted: u32) {
+        let state = |node: NodeId| &self.states[node.index()];
+        let pool = self.members.iter().map(|member| state(member).pool).min().unwrap_or(0);
+        let nodes = self.nodes.max(self.members.count());
+        let share = pool / (SHARES * nodes);
+        let others = self.members.without(NodeSet::of(node)).iter().map(|other| state(other).allowance.max(share));
+        let kept = others.fold((nodes - self.members.count()) * share, u32::saturating_add);
+        let allowance = wanted.max(share).min(pool.saturating_sub(kept).max(state(node).allowance));
+        self.states[node.index()].allowance = allowance;
+        self.streams.push(node, ToClient::Allows { allowance, share });
     }
 
-    /// When the next message is due unless one arrives first.
+    /// The next frame that is due, and its receiver.
+    pub fn next(&mut self, now_ms: u64) -> Option<(NodeId, Frame)> {
+        for to in self.ready.iter() {
+            if !self.states[to.index()].untold.is_empty() && self.streams.keeps_up(to) {
+                let untold = core::mem::take(&mut self.states[to.index()].untold).intersection(self.members);
+                for of in untold.without(NodeSet::of(to)).iter() {
+                    self.streams.push(to, ToClient::Usage(of, self.states[of.index()].usage));
+                }
+            }
+        }
+        let term = self.term.filter(|_| !self.has_overflowed())?;
+        let (to, batch) = self.streams.next(now_ms)?;
+        Some((to, Frame { term, incarnation: self.states[to.index()].incarnation, body: Body::ToClient(batch) }))
+    }
+
+    /// When `next` has to be called again unless something happens first.
     pub fn deadline_ms(&self) -> Option<u64> {
-        let waits = |member: &&Member| member.answers.is_some() || !member.ready;
-        self.members.iter().flatten().filter(waits).map(|member| member.next_ms).min()
-    }
-}
-
-fn result(done: Result<(), Full>) -> PlockResult {
-    if done.is_ok() { PlockResult::Done } else { PlockResult::NoRoom }
-}
-
-impl Default for Server {
-    fn default() -> Server {
-        Server::new()
+        self.streams.deadline_ms().filter(|_| !self.has_overflowed())
     }
 }

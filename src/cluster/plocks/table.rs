@@ -1,275 +1,286 @@
-//! A table of POSIX locks: ranges of files and their owners.
+//! A table of POSIX locks, and of the requests that wait for them.
 //!
 //! A range belongs to its owner, not to the call that locked it. A new lock replaces the owner's existing ones in its
 //! range, whether for reading or for writing, and an unlock removes the range from them. So the locks of one owner
 //! never overlap, and one call may split a lock into two.
+//!
+//! The search for a conflict costs O(log n). A lock or an unlock costs that again for each of the owner's own locks in
+//! its range.
 
-use heapless::Vec;
+use core::ops::Bound;
 
-use crate::base::{NodeId, Plock};
+use super::waiters::{Waiter, Waiters};
+use crate::base::slab::Memory;
+use crate::base::tree::{Item, Tree};
+use crate::base::{FileId, NodeId, Plock, PlockRequest, PlockResult};
 
-/// A lock and its owner's node id.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Entry {
-    /// The owner's node.
-    pub node: NodeId,
-    /// The lock.
-    pub lock: Plock,
-}
+/// The entries of the pool that a waiting request takes: its lock may split another one of its owner.
+pub const WAITER_ENTRIES: usize = 2;
 
-impl Entry {
-    /// Whether this is a lock of the same owner in the same file.
-    pub fn is_owners(&self, node: NodeId, lock: &Plock) -> bool {
-        self.node == node && self.lock.owner == lock.owner && self.lock.same_file(lock)
+/// A lock in the interval tree that finds conflicts. Read locks are kept apart, so that a reader need not pass them.
+#[derive(Clone, Copy)]
+struct ByRange(Plock);
+
+impl Item for ByRange {
+    type Key = (FileId, bool, u64, u8, u64);
+
+    fn key(&self) -> Self::Key {
+        let ByRange(lock) = self;
+        (lock.file(), lock.exclusive, lock.start, lock.node.get(), lock.owner)
+    }
+
+    fn weight(&self) -> u64 {
+        self.0.end
+    }
+
+    fn is_alike(&self, other: &Self) -> bool {
+        self.0.is_sibling(&other.0)
     }
 }
 
-/// Error: the table has no room for the change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Full;
+/// A lock among those of its owner. They do not overlap, so their ends are in order too.
+#[derive(Clone, Copy)]
+struct ByOwner(Plock);
 
-/// At most `N` locks.
-#[derive(Debug, Clone)]
-pub struct Table<const N: usize> {
-    entries: Vec<Entry, N>,
+impl Item for ByOwner {
+    type Key = (FileId, u8, u64, u64);
+
+    fn key(&self) -> Self::Key {
+        let ByOwner(lock) = self;
+        (lock.file(), lock.node.get(), lock.owner, lock.end)
+    }
 }
 
-impl<const N: usize> Table<N> {
-    /// No locks.
-    pub const fn new() -> Self {
-        Table { entries: Vec::new() }
+/// Bytes of a file that have been released, and how far the search for requests that wait for them has come.
+#[derive(Debug, Clone, Copy)]
+pub struct Released {
+    file: FileId,
+    start: u64,
+    end: u64,
+    /// Earlier waiters have been looked at.
+    ticket: u64,
+    /// A write lock that has taken all the bytes. Only its owner's other requests can still be granted.
+    taken_by: Option<Plock>,
+}
+
+impl Released {
+    /// Any byte of this file may have been released.
+    pub const fn all(file: FileId) -> Released {
+        Released { file, start: 0, end: u64::MAX, ticket: 0, taken_by: None }
     }
 
-    /// All locks, in no particular order.
-    pub fn entries(&self) -> &[Entry] {
-        &self.entries
+    /// A new search, in a range that covers both.
+    fn with(self, other: Option<Released>) -> Released {
+        let Released { start, end, .. } = other.unwrap_or(self);
+        Released { start: start.min(self.start), end: end.max(self.end), ..Released::all(self.file) }
+    }
+}
+
+/// The locks and the waiters.
+pub struct Table<M: Memory> {
+    by_range: Tree<ByRange, M>,
+    by_owner: Tree<ByOwner, M>,
+    /// The requests that wait.
+    pub waiters: Waiters<M>,
+}
+
+impl<M: Memory> Table<M> {
+    /// An empty table for this many entries.
+    pub fn new(entries: usize) -> Option<Self> {
+        let waiters = Waiters::new(entries / WAITER_ENTRIES)?;
+        Some(Table { by_range: Tree::new(entries)?, by_owner: Tree::new(entries)?, waiters })
     }
 
-    /// A lock of another owner that conflicts with this one.
-    pub fn conflicting(&self, node: NodeId, lock: &Plock) -> Option<&Entry> {
-        self.entries.iter().find(|entry| {
-            entry.lock.overlaps(lock) && !entry.is_owners(node, lock) && (entry.lock.exclusive || lock.exclusive)
+    /// The entries of the pool in use.
+    pub fn entries(&self) -> usize {
+        self.by_owner.count() + WAITER_ENTRIES * self.waiters.count()
+    }
+
+    /// Has a lock or a waiter been lost for lack of room?
+    pub fn has_overflowed(&self) -> bool {
+        self.by_owner.has_overflowed() || self.waiters.has_overflowed()
+    }
+
+    /// Removes everything.
+    pub fn clear(&mut self) {
+        self.by_range.clear();
+        self.by_owner.clear();
+        self.waiters.clear();
+    }
+
+    /// The locks of these files, by file and owner.
+    pub fn locks(&self, first: FileId, last: FileId) -> impl Iterator<Item = Plock> {
+        self.by_owner.range((first, 0, 0, 0)..=(last, u8::MAX, 0, 0), 0).map(|ByOwner(lock)| lock)
+    }
+
+    /// Is there a lock or a waiter in this file?
+    pub fn has(&self, file: FileId) -> bool {
+        let first = self.by_owner.seek(Bound::Included((file, 0, 0, 0)), 0);
+        first.is_some_and(|ByOwner(lock)| lock.file() == file) || self.waiters.has(file)
+    }
+
+    /// The lock of another owner with the lowest offset that conflicts with this one.
+    pub fn conflict(&self, lock: &Plock) -> Option<Plock> {
+        let first = |exclusive: bool| {
+            let from = Bound::Included((lock.file(), exclusive, 0, 0, 0));
+            let ByRange(other) = self.by_range.seek_unlike(from, lock.start, &ByRange(*lock))?;
+            (other.file() == lock.file() && other.exclusive == exclusive && other.start <= lock.end).then_some(other)
+        };
+        match (first(true), if lock.exclusive { first(false) } else { None }) {
+            (Some(writer), Some(reader)) if reader.start < writer.start => Some(reader),
+            (writer, reader) => writer.or(reader),
+        }
+    }
+
+    /// Would this read lock replace a write lock of its owner, and so release bytes for other readers?
+    pub fn downgrades(&self, lock: &Plock) -> bool {
+        !lock.exclusive && self.siblings(lock, lock.start, lock.end).any(|own| own.exclusive)
+    }
+
+    /// The most entries that this request can add.
+    pub fn growth(&self, request: PlockRequest, lock: &Plock) -> usize {
+        let cut = |range: &Plock, adds: usize| {
+            let own = self.siblings(range, range.start, range.end);
+            let (before, after) = own.fold((0, adds), |(before, after), own| {
+                (before + 1, after + usize::from(own.start < range.start) + usize::from(own.end > range.end))
+            });
+            after.saturating_sub(before)
+        };
+        match request {
+            PlockRequest::Lock { waits: true } => WAITER_ENTRIES,
+            PlockRequest::Lock { waits: false } => cut(&self.merged(lock), 1),
+            PlockRequest::Unlock => cut(lock, 0),
+            _ => 0,
+        }
+    }
+
+    /// The result of a request. It changes nothing until it is [recorded](Self::record).
+    pub fn decide(&self, request: PlockRequest, lock: &Plock) -> PlockResult {
+        match request {
+            PlockRequest::Lock { waits } => match self.conflict(lock) {
+                None => PlockResult::Done,
+                Some(_) if waits => PlockResult::Queued,
+                Some(_) => PlockResult::Busy,
+            },
+            PlockRequest::Unlock | PlockRequest::Close => PlockResult::Done,
+            PlockRequest::Get => self.conflict(lock).map_or(PlockResult::Free, PlockResult::Conflict),
+            PlockRequest::Cancel => self.waiters.find(lock).map_or(PlockResult::Free, |_| PlockResult::Done),
+            PlockRequest::Other(_) => PlockResult::NoRoom,
+        }
+    }
+
+    /// Changes the table by the result of a request. Returns the bytes that others may get now.
+    pub fn record(
+        &mut self,
+        now_ms: u64,
+        request: PlockRequest,
+        lock: &Plock,
+        result: PlockResult,
+    ) -> Option<Released> {
+        match (request, result) {
+            (PlockRequest::Lock { .. }, PlockResult::Done) => return self.lock(lock),
+            (PlockRequest::Lock { .. }, PlockResult::Queued) => self.waiters.add(now_ms, lock),
+            (PlockRequest::Unlock, PlockResult::Done) => return self.cut(lock, |_| true),
+            (PlockRequest::Cancel, PlockResult::Done) => _ = self.waiters.take(lock),
+            (PlockRequest::Close, PlockResult::Done) => {
+                // A lock that another thread got after the close would never be released.
+                while let Some(waiter) = { self.waiters.siblings(lock).next() } {
+                    self.waiters.remove(&waiter);
+                }
+                return self.cut(&Plock { start: 0, end: u64::MAX, ..*lock }, |_| true);
+            }
+            _ => {}
+        }
+        None
+    }
+
+    /// Adds a lock, whatever others hold. Returns the bytes that it has released for readers.
+    pub fn lock(&mut self, lock: &Plock) -> Option<Released> {
+        let whole = self.merged(lock);
+        let released = self.cut(&whole, |own| own.exclusive && !lock.exclusive);
+        self.insert(whole);
+        released
+    }
+
+    /// Grants the oldest request that waits for the released bytes and has no conflict left, and returns its lock. Call
+    /// this until it returns `None`.
+    pub fn grant_next(&mut self, released: &mut Released) -> Option<Plock> {
+        if self.waiters.count() == 0 {
+            return None;
+        }
+        let is_free = |waiter: &Waiter| waiter.lock.start <= released.end && self.conflict(&waiter.lock).is_none();
+        let waiter = match &released.taken_by {
+            Some(lock) => self.waiters.siblings(lock).find(is_free),
+            None => self.waiters.of_file(released.file, released.ticket, released.start).find(is_free),
+        }?;
+        let Waiter { lock, ticket, .. } = waiter;
+        self.waiters.remove(&waiter);
+        released.ticket = ticket;
+        if lock.exclusive && lock.start <= released.start && lock.end >= released.end {
+            released.taken_by = Some(lock);
+        }
+        if let Some(more) = self.lock(&lock) {
+            *released = released.with(Some(more));
+        }
+        Some(lock)
+    }
+
+    /// Removes a node's locks and waiters in a file.
+    pub fn remove_node(&mut self, file: FileId, node: NodeId) {
+        let keys = (file, node.get(), 0, 0)..=(file, node.get(), u64::MAX, u64::MAX);
+        while let Some(ByOwner(lock)) = { self.by_owner.range(keys.clone(), 0).next() } {
+            self.remove(lock);
+        }
+        self.waiters.remove_node(file, node);
+    }
+
+    /// The locks of the same owner that have a byte in this range.
+    fn siblings(&self, lock: &Plock, start: u64, end: u64) -> impl Iterator<Item = Plock> {
+        let mut next = Some(start);
+        core::iter::from_fn(move || {
+            let ByOwner(own) =
+                self.by_owner.seek(Bound::Included((lock.file(), lock.node.get(), lock.owner, next?)), 0)?;
+            next = own.end.checked_add(1).filter(|next| *next <= end);
+            (own.is_sibling(lock) && own.start <= end).then_some(own)
         })
     }
 
-    /// The number of a node's locks.
-    pub fn count(&self, node: NodeId) -> usize {
-        self.entries.iter().filter(|entry| entry.node == node).count()
+    /// The lock, extended by the owner's locks of the same kind that touch it.
+    fn merged(&self, lock: &Plock) -> Plock {
+        let touching = self.siblings(lock, lock.start.saturating_sub(1), lock.end.saturating_add(1));
+        touching.filter(|own| own.exclusive == lock.exclusive).fold(*lock, |whole, own| Plock {
+            start: whole.start.min(own.start),
+            end: whole.end.max(own.end),
+            ..whole
+        })
     }
 
-    /// Adds a lock, which replaces the owner's existing ones in this range.
-    ///
-    /// # Errors
-    /// Changes nothing if the node would then have more than `limit` locks.
-    pub fn lock(&mut self, node: NodeId, lock: &Plock, limit: usize) -> Result<(), Full> {
-        // The owner's locks of the same kind that touch the range are merged with it.
-        let merges = |entry: &Entry| {
-            let reaches = |a: &Plock, b: &Plock| a.end == u64::MAX || b.start <= a.end + 1;
-            let Entry { lock: own, .. } = entry;
-            entry.is_owners(node, lock) && own.exclusive == lock.exclusive && reaches(own, lock) && reaches(lock, own)
-        };
-        // Only the final number counts: an owner that locks its whole file needs fewer locks than before.
-        let left = self.count_after_removal(node, lock, |entry| !merges(entry));
-        self.has_room(node, left + 1, limit)?;
-        let mut whole = *lock;
-        for entry in self.entries.iter().filter(|entry| merges(entry)) {
-            whole.start = whole.start.min(entry.lock.start);
-            whole.end = whole.end.max(entry.lock.end);
-        }
-        self.entries.retain(|entry| !merges(entry));
-        self.remove_range(node, lock);
-        // Cannot fail: `has_room` has counted this entry.
-        self.entries.push(Entry { node, lock: whole }).map_err(|_| Full)
-    }
-
-    /// Removes this range from the owner's locks.
-    ///
-    /// # Errors
-    /// Changes nothing if the node would then have more than `limit` locks, since unlocking the middle of a lock splits
-    /// it.
-    pub fn unlock(&mut self, node: NodeId, lock: &Plock, limit: usize) -> Result<(), Full> {
-        self.has_room(node, self.count_after_removal(node, lock, |_| true), limit)?;
-        self.remove_range(node, lock);
-        Ok(())
-    }
-
-    /// The number of a node's locks after this range is removed from those of its owner. Only entries for which
-    /// `counts` is true are counted.
-    fn count_after_removal(&self, node: NodeId, lock: &Plock, counts: impl Fn(&Entry) -> bool) -> usize {
-        let own = self.entries.iter().filter(|entry| entry.node == node && counts(entry));
-        own.map(|entry| if entry.is_owners(node, lock) { pieces(&entry.lock, lock).count() } else { 1 }).sum()
-    }
-
-    /// Whether a node may have this many locks.
-    fn has_room(&self, node: NodeId, wanted: usize, limit: usize) -> Result<(), Full> {
-        let others = self.entries.len() - self.count(node);
-        if wanted > limit || others + wanted > N { Err(Full) } else { Ok(()) }
-    }
-
-    fn remove_range(&mut self, node: NodeId, lock: &Plock) {
-        let mut place = 0;
-        while let Some(entry) = self.entries.get(place).copied() {
-            if !entry.is_owners(node, lock) || !entry.lock.overlaps(lock) {
-                place += 1;
-                continue;
+    /// Removes a range from its owner's locks. Returns the bytes that it takes from those for which `counts` is true.
+    fn cut(&mut self, range: &Plock, counts: impl Fn(&Plock) -> bool) -> Option<Released> {
+        let mut released = None;
+        while let Some(own) = { self.siblings(range, range.start, range.end).next() } {
+            self.remove(own);
+            if own.start < range.start {
+                self.insert(Plock { end: range.start - 1, ..own });
             }
-            let mut left = pieces(&entry.lock, lock).map(|lock| Entry { lock, ..entry });
-            match left.next() {
-                None => _ = self.entries.swap_remove(place),
-                Some(first) => {
-                    self.entries[place] = first;
-                    place += 1;
-                }
+            if own.end > range.end {
+                self.insert(Plock { start: range.end + 1, ..own });
             }
-            // Cannot fail: `has_room` has counted the second piece. It does not overlap the range, so the loop skips
-            // it.
-            left.for_each(|second| _ = self.entries.push(second));
-        }
-    }
-
-    /// Removes all entries for which `keep` is false.
-    pub fn retain(&mut self, keep: impl FnMut(&Entry) -> bool) {
-        self.entries.retain(keep);
-    }
-}
-
-impl<const N: usize> Default for Table<N> {
-    fn default() -> Self {
-        Table::new()
-    }
-}
-
-/// The parts of a lock outside of the range `without`: all of it, one or two pieces, or nothing.
-fn pieces(lock: &Plock, without: &Plock) -> impl Iterator<Item = Plock> + use<> {
-    let lock = *lock;
-    let apart = !lock.overlaps(without);
-    let before = (lock.start < without.start).then(|| Plock { end: without.start - 1, ..lock });
-    let behind = (lock.end > without.end).then(|| Plock { start: without.end + 1, ..lock });
-    let whole = apart.then_some(lock);
-    let parts = if apart { [None, None] } else { [before, behind] };
-    whole.into_iter().chain(parts.into_iter().flatten())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const FILE: Plock = Plock { lockspace: 1, inode: 2, owner: 0, pid: 0, exclusive: true, start: 0, end: 0 };
-
-    fn range(owner: u64, exclusive: bool, start: u64, end: u64) -> Plock {
-        Plock { owner, exclusive, start, end, ..FILE }
-    }
-
-    fn node(number: u8) -> NodeId {
-        NodeId::new(number).unwrap()
-    }
-
-    fn shown<const N: usize>(table: &Table<N>) -> std::vec::Vec<(u64, bool, u64, u64)> {
-        let mut all: std::vec::Vec<_> = table
-            .entries()
-            .iter()
-            .map(|Entry { lock, .. }| (lock.owner, lock.exclusive, lock.start, lock.end))
-            .collect();
-        all.sort_unstable();
-        all
-    }
-
-    #[test]
-    fn unlocking_the_middle_splits_a_lock() {
-        let mut table = Table::<2>::new();
-        table.lock(node(1), &range(7, true, 10, 29), 8).unwrap();
-        table.unlock(node(1), &range(7, true, 15, 19), 8).unwrap();
-        assert_eq!(shown(&table), [(7, true, 10, 14), (7, true, 20, 29)]);
-        let before = shown(&table);
-        assert_eq!(table.unlock(node(1), &range(7, true, 22, 22), 8), Err(Full));
-        assert_eq!(shown(&table), before);
-        table.unlock(node(1), &range(7, true, 0, u64::MAX), 8).unwrap();
-        assert!(table.entries().is_empty());
-    }
-
-    #[test]
-    fn adjacent_locks_merge_and_the_other_kind_replaces() {
-        let mut table = Table::<4>::new();
-        for start in [0, 20, 10] {
-            table.lock(node(1), &range(7, false, start, start + 9), 8).unwrap();
-        }
-        assert_eq!(shown(&table), [(7, false, 0, 29)]);
-        table.lock(node(1), &range(7, true, 10, 19), 8).unwrap();
-        assert_eq!(shown(&table), [(7, false, 0, 9), (7, false, 20, 29), (7, true, 10, 19)]);
-        table.lock(node(1), &range(7, false, 5, 24), 8).unwrap();
-        assert_eq!(shown(&table), [(7, false, 0, 29)]);
-        table.lock(node(1), &range(7, false, 40, u64::MAX), 8).unwrap();
-        table.lock(node(1), &range(7, false, 30, 39), 8).unwrap();
-        assert_eq!(shown(&table), [(7, false, 0, u64::MAX)]);
-    }
-
-    #[test]
-    fn a_full_table_accepts_changes_that_need_no_more_entries() {
-        let mut table = Table::<3>::new();
-        for start in [0, 20, 40] {
-            table.lock(node(1), &range(7, true, start, start + 9), 8).unwrap();
-        }
-        assert_eq!(table.lock(node(1), &range(8, true, 60, 69), 8), Err(Full));
-        assert_eq!(table.lock(node(1), &range(7, false, 2, 3), 8), Err(Full));
-        table.lock(node(1), &range(7, true, 0, 69), 8).unwrap();
-        assert_eq!(shown(&table), [(7, true, 0, 69)]);
-    }
-
-    #[test]
-    fn shared_locks_do_not_conflict() {
-        let mut table = Table::<4>::new();
-        table.lock(node(1), &range(7, false, 0, 9), 8).unwrap();
-        assert!(table.conflicting(node(2), &range(7, false, 0, 9)).is_none());
-        assert!(table.conflicting(node(2), &range(7, true, 9, 9)).is_some());
-        assert!(table.conflicting(node(2), &range(7, true, 10, 10)).is_none());
-        assert!(table.conflicting(node(1), &range(7, true, 0, 9)).is_none());
-        assert!(table.conflicting(node(1), &range(8, true, 0, 9)).is_some());
-    }
-
-    /// Compares the table with an array that has the lock of every byte of a small file.
-    #[test]
-    fn random_changes_match_a_lock_per_byte() {
-        let mut seed = 1u64;
-        let mut draw = |below: u64| {
-            seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            (seed >> 33) % below
-        };
-        for _ in 0..300 {
-            let mut table = Table::<8>::new();
-            let mut bytes = [[None::<bool>; 24]; 2];
-            for _ in 0..60 {
-                let (owner, start) = (draw(2), draw(24));
-                let end = start + draw(24 - start);
-                let lock = range(owner, draw(2) == 0, start, end);
-                let locks = draw(3) != 0;
-                let done = match locks {
-                    true if table.conflicting(node(1), &lock).is_some() => continue,
-                    true => table.lock(node(1), &lock, 8),
-                    false => table.unlock(node(1), &lock, 8),
-                };
-                if done.is_ok() {
-                    for byte in start..=end {
-                        bytes[owner as usize][byte as usize] = locks.then_some(lock.exclusive);
-                    }
-                }
-                for owner in 0..2u64 {
-                    for byte in 0..24u64 {
-                        let at = range(owner, false, byte, byte);
-                        let mut found = table
-                            .entries()
-                            .iter()
-                            .filter(|entry| entry.is_owners(node(1), &at) && entry.lock.overlaps(&at));
-                        let kind = found.next().map(|entry| entry.lock.exclusive);
-                        assert_eq!(
-                            kind,
-                            bytes[owner as usize][byte as usize],
-                            "byte {byte} of {owner}: {:?}",
-                            shown(&table)
-                        );
-                        assert!(found.next().is_none(), "twice: {:?}", shown(&table));
-                    }
-                }
+            if counts(&own) {
+                let (start, end) = (own.start.max(range.start), own.end.min(range.end));
+                released = Some(Released { start, end, ..Released::all(own.file()) }.with(released));
             }
         }
+        released
+    }
+
+    fn insert(&mut self, lock: Plock) {
+        self.by_range.put(ByRange(lock));
+        self.by_owner.put(ByOwner(lock));
+    }
+
+    fn remove(&mut self, lock: Plock) {
+        self.by_range.remove(ByRange(lock).key());
+        self.by_owner.remove(ByOwner(lock).key());
     }
 }

@@ -8,7 +8,7 @@ use rustix::io::Errno;
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout};
 
 use super::misc::open_device;
-use crate::base::{Plock, PlockRequest, PlockResult};
+use crate::base::{NodeId, Plock, PlockRequest, PlockResult};
 use crate::drv::file_error::FileError;
 
 /// Kernel name of the device.
@@ -69,25 +69,26 @@ impl Info {
         self.flags & FL_CLOSE == 0
     }
 
-    /// The request in the types of `cluster::plocks`.
-    pub fn request(&self) -> (PlockRequest, Plock) {
+    /// The request in the types of `cluster::plocks`. `node` is this one.
+    pub fn request(&self, node: NodeId) -> (PlockRequest, Plock) {
         let request = match self.optype {
             OP_LOCK => PlockRequest::Lock { waits: self.wait != 0 },
-            OP_UNLOCK => PlockRequest::Unlock { closes: !self.wants_answer() },
+            OP_UNLOCK if self.wants_answer() => PlockRequest::Unlock,
+            OP_UNLOCK => PlockRequest::Close,
             OP_GET => PlockRequest::Get,
             OP_CANCEL => PlockRequest::Cancel,
             other => PlockRequest::Other(other),
         };
         let Info { fsid: lockspace, number: inode, owner, pid, start, end, .. } = *self;
-        (request, Plock { lockspace, inode, owner, pid, exclusive: self.ex != 0, start, end })
+        (request, Plock { lockspace, inode, node, owner, pid, exclusive: self.ex != 0, start, end })
     }
 
     /// The answer to a request: the request's fields with the result (`dev_write`, `dlm_posix_get` in fs/dlm/plock.c).
     pub fn answer_to(request: PlockRequest, lock: &Plock, result: PlockResult) -> Info {
-        let Plock { lockspace: fsid, inode: number, owner, pid, exclusive, start, end } = *lock;
+        let Plock { lockspace: fsid, inode: number, owner, pid, exclusive, start, end, .. } = *lock;
         let (optype, wait) = match request {
             PlockRequest::Lock { waits } => (OP_LOCK, u8::from(waits)),
-            PlockRequest::Unlock { .. } => (OP_UNLOCK, 0),
+            PlockRequest::Unlock | PlockRequest::Close => (OP_UNLOCK, 0),
             PlockRequest::Get => (OP_GET, 0),
             PlockRequest::Cancel => (OP_CANCEL, 0),
             PlockRequest::Other(other) => (other, 0),
@@ -113,12 +114,13 @@ impl Info {
             PlockResult::Done => info,
             PlockResult::Busy if wait != 0 => Info { rv: -Errno::INTR.raw_os_error(), ..info },
             PlockResult::Busy => Info { rv: -Errno::AGAIN.raw_os_error(), ..info },
-            PlockResult::NoRoom => Info { rv: -Errno::NOLCK.raw_os_error(), ..info },
+            PlockResult::NoRoom | PlockResult::Queued => Info { rv: -Errno::NOLCK.raw_os_error(), ..info },
+            PlockResult::Deadlock => Info { rv: -Errno::DEADLK.raw_os_error(), ..info },
             PlockResult::Free => Info { rv: -Errno::NOENT.raw_os_error(), ..info },
             // Keep the request's file and owner: the kernel uses them to match the answer to the request.
-            PlockResult::Conflict { node, lock } => Info {
+            PlockResult::Conflict(lock) => Info {
                 rv: 1,
-                nodeid: i32::from(node.get()),
+                nodeid: i32::from(lock.node.get()),
                 pid: lock.pid,
                 ex: u8::from(lock.exclusive),
                 start: lock.start,
@@ -139,14 +141,14 @@ pub fn kernel_cancels() -> bool {
 }
 
 /// The channel for the kernel's requests.
-pub struct Plocks {
+pub struct Device {
     device: OwnedFd,
 }
 
-impl Plocks {
+impl Device {
     /// Opens the device, and creates its node if necessary.
-    pub fn open() -> Result<Plocks, FileError> {
-        open_device(DEVICE, OFlags::RDWR | OFlags::NONBLOCK).map(|device| Plocks { device })
+    pub fn open() -> Result<Device, FileError> {
+        open_device(DEVICE, OFlags::RDWR | OFlags::NONBLOCK).map(|device| Device { device })
     }
 
     /// The next request; `None` if there is none now.
@@ -166,7 +168,7 @@ impl Plocks {
     }
 }
 
-impl AsFd for Plocks {
+impl AsFd for Device {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.device.as_fd()
     }
@@ -175,6 +177,15 @@ impl AsFd for Plocks {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// One end of a socket pair can stand in for the device.
+    impl From<OwnedFd> for Device {
+        fn from(device: OwnedFd) -> Device {
+            Device { device }
+        }
+    }
+
+    const NODE: NodeId = NodeId::new(1).unwrap();
 
     #[test]
     fn requests_match_linux_dlm_plock_h() {
@@ -224,29 +235,30 @@ mod tests {
             end: 19,
             owner: 7,
         };
-        let (request, lock) = asked.request();
+        let (request, lock) = asked.request(NODE);
         assert_eq!(request, PlockRequest::Lock { waits: true });
         assert_eq!(Info::answer_to(request, &lock, PlockResult::Done), Info { version: [1, 0, 0], ..asked });
         assert_eq!(Info::answer_to(request, &lock, PlockResult::Busy).rv, -4);
         assert_eq!(Info::answer_to(PlockRequest::Lock { waits: false }, &lock, PlockResult::Busy).rv, -11);
         assert_eq!(Info::answer_to(request, &lock, PlockResult::NoRoom).rv, -37);
-        let (get, lock) = Info { optype: OP_GET, wait: 0, ..asked }.request();
+        assert_eq!(Info::answer_to(request, &lock, PlockResult::Deadlock).rv, -35);
+        let (get, lock) = Info { optype: OP_GET, wait: 0, ..asked }.request(NODE);
         assert_eq!(Info::answer_to(get, &lock, PlockResult::Free).rv, -2);
-        let node = crate::base::NodeId::new(3).unwrap();
-        let theirs = Plock { owner: 8, pid: 12, exclusive: false, start: 15, end: 99, ..lock };
-        let reported = Info::answer_to(get, &lock, PlockResult::Conflict { node, lock: theirs });
+        let theirs =
+            Plock { node: NodeId::new(3).unwrap(), owner: 8, pid: 12, exclusive: false, start: 15, end: 99, ..lock };
+        let reported = Info::answer_to(get, &lock, PlockResult::Conflict(theirs));
         assert_eq!(
             (reported.rv, reported.nodeid, reported.pid, reported.ex, reported.start, reported.end),
             (1, 3, 12, 0, 15, 99)
         );
         assert_eq!((reported.owner, reported.number), (7, 66));
-        let (cancel, lock) = Info { optype: 4, wait: 0, ..asked }.request();
+        let (cancel, lock) = Info { optype: 4, wait: 0, ..asked }.request(NODE);
         let answer = |request, result| Info::answer_to(request, &lock, result);
         let reported = [PlockResult::Done, PlockResult::Free].map(|result| answer(cancel, result));
         assert_eq!(reported.map(|info| (info.optype, info.wait, info.rv)), [(4, 0, 0), (4, 0, -2)]);
-        let (other, _) = Info { optype: 5, ..asked }.request();
+        let (other, _) = Info { optype: 5, ..asked }.request(NODE);
         assert_eq!((answer(other, PlockResult::NoRoom).optype, answer(other, PlockResult::NoRoom).rv), (5, -38));
         let close = Info { optype: OP_UNLOCK, flags: FL_CLOSE, ..asked };
-        assert_eq!(close.request().0, PlockRequest::Unlock { closes: true });
+        assert_eq!(close.request(NODE).0, PlockRequest::Close);
     }
 }

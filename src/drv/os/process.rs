@@ -19,8 +19,9 @@ use rustix::thread::{CapabilitySet, capabilities};
 
 use crate::drv::sys;
 
-/// Lowest real-time priority: above all ordinary processes, below the kernel threads that this process depends on.
-pub const ROUND_ROBIN_PRIORITY: i32 = 1;
+/// A low real-time priority: above all ordinary processes, below the kernel threads that this process depends on. The
+/// one below it is for [`ahead_of_ordinary_processes`].
+pub const ROUND_ROBIN_PRIORITY: i32 = 2;
 
 /// A setting that was refused.
 pub struct Refused {
@@ -38,7 +39,8 @@ impl fmt::Display for Refused {
     }
 }
 
-/// Upper bound on an agent's total mappings. With MCL_FUTURE each mapping is charged in full, even if untouched.
+/// Upper bound on an agent's total mappings, with the default pool of POSIX locks. With MCL_FUTURE each mapping is
+/// charged in full, even if untouched.
 const MAPPED_BYTES_MAX: u64 = 256 << 20;
 
 /// Locks pages into memory when they are first used. Unused pages of .bss and stacks cost nothing, and used ones are
@@ -90,6 +92,22 @@ pub fn raise_priority() -> Result<(), Refused> {
         means: "other processes can delay this agent until its node is evicted; grant CAP_SYS_NICE (containers drop \
                 it) or RLIMIT_RTPRIO, and set cpu.rt_runtime_us if the control group has it",
     })
+}
+
+/// Puts the calling thread below all real-time threads, and ahead of the ordinary processes that wait for it. Without
+/// the right to do so it is merely slower.
+pub fn favour_thread() {
+    const NICE: i32 = -10;
+    let _ = sys::sched_normal();
+    let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICE);
+}
+
+/// Does a short piece of work that no ordinary process interrupts. The threads of `raise_priority` still do.
+pub fn ahead_of_ordinary_processes(work: impl FnOnce()) {
+    let _ = sys::sched_round_robin(ROUND_ROBIN_PRIORITY - 1, true);
+    work();
+    // sched_setscheduler(2) keeps the nice value.
+    let _ = sys::sched_normal();
 }
 
 /// Starts a child from a thread under SCHED_RR. The thread waits until the child has called execve(2), so the child

@@ -3,6 +3,7 @@
 mod disks;
 mod events;
 pub(crate) mod mounts;
+pub(crate) mod plocks;
 pub(crate) mod services;
 mod waiting;
 

@@ -3,7 +3,7 @@
 use core::fmt::{self, Write};
 
 use super::super::snapshot::{LockspaceInfo, LockspaceState, LockspaceWait, Snapshot};
-use super::plocks::{ROWS_MAX, Row, rows};
+use crate::cluster::plocks::report::RowState;
 
 /// The lockspace with this name, if this node is in it.
 pub(super) fn find<'a>(name: &str, snapshot: &Snapshot<'a>) -> Option<&'a LockspaceInfo> {
@@ -50,9 +50,11 @@ pub(super) fn plocks(name: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -
     let Some(lockspace) = find(name, snapshot) else {
         return writeln!(out, "There is no lockspace `{name}`; `dlm_tool ls` lists them.");
     };
-    let count = rows(snapshot, Some(lockspace.id), &mut |Row { node, lock, waits }| {
+    let report = snapshot.agent.plocks;
+    for (lock, state) in report.rows.iter().filter(|(lock, _)| lock.lockspace == lockspace.id) {
         write!(out, "{} {} {}-{} ", lock.inode, if lock.exclusive { "WR" } else { "RD" }, lock.start, lock.end)?;
-        writeln!(out, "nodeid {node} pid {} owner 0 rown 0{}", lock.pid, if *waits { " WAITING" } else { "" })
-    })?;
-    if count > ROWS_MAX { writeln!(out, "and {} more", count - ROWS_MAX) } else { Ok(()) }
+        let waits = if *state == RowState::Held { "" } else { " WAITING" };
+        writeln!(out, "nodeid {} pid {} owner 0 rown 0{waits}", lock.node, lock.pid)?;
+    }
+    out.write_str(if report.is_cut_short { "and maybe more\n" } else { "" })
 }

@@ -5,7 +5,7 @@ use core::fmt::{self, Display, Write};
 use super::super::json::Json;
 use super::super::level::Level;
 use super::super::messages::mounts::Unfenced;
-use super::super::messages::{Age, Now, TIME_COLUMNS, When, WithNames};
+use super::super::messages::{Age, Now, TIME_COLUMNS, When, WithNames, plocks};
 use super::super::snapshot::{AgentEvent, Snapshot};
 use super::super::wrap::Wrap;
 use crate::base::NodeId;
@@ -139,14 +139,7 @@ impl Display for WithNames<'_, AgentEvent> {
             AgentEvent::ExampleKey => {
                 f.write_str("ALARM: this cluster accepts the public example key. `status` says what to do.")
             }
-            AgentEvent::PlockRefused { unlocks: false } => f.write_str(
-                "The POSIX lock table is full: fcntl fails with ENOLCK. `plocks` shows who holds the \
-                    locks.",
-            ),
-            AgentEvent::PlockRefused { unlocks: true } => f.write_str(
-                "The POSIX lock table is full: an unlock failed with ENOLCK. Its range stays locked until the process \
-                 closes the file.",
-            ),
+            AgentEvent::Plock(notice) => plocks::notice(notice, f),
         }
     }
 }

@@ -177,6 +177,11 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
     }
     let help = "Keys that this node preempted on data disks since the agent started.";
     one(out, "fencing_preempts_total", help, number(agent.preempts))?;
+    let plocks = agent.plocks;
+    one(out, "plock_entries", "Entries of the pool of POSIX locks that all nodes use.", number(plocks.entries()))?;
+    one(out, "plock_entries_max", "Size of that pool.", number(plocks.limits.max))?;
+    let help = "POSIX locks of this node that failed with ENOLCK since the agent started.";
+    one(out, "plock_refused_total", help, number(plocks.notices.refused()))?;
     heuristics(snapshot, out)?;
     services(snapshot, out)?;
     head(out, "frames_dropped_total", "Frames and other input that was dropped, by reason.")?;

@@ -1,145 +1,154 @@
-//! `plocks`: POSIX locks of cluster file systems. The coordinator knows those of all nodes, any other node only its
-//! own.
+//! `plocks`: POSIX locks of cluster file systems. Every node knows how much of the pool each one uses, and its own
+//! locks. The coordinator also knows the locks of the others in files that several nodes use.
 
 use core::fmt::{self, Display, Formatter, Write};
 
 use super::super::json::Json;
 use super::super::messages::WithNames;
+use super::super::messages::plocks::{User, is_stalled};
 use super::super::snapshot::Snapshot;
 use super::super::wrap::Wrap;
-use crate::base::{NodeId, Plock, PlockRequest};
+use crate::base::{KERNEL_USER, NodeId, PlockHolder, PlockUsage};
+use crate::cluster::plocks::report::{Fault, RowState};
 
-/// A lock that is held or waited for.
-pub(super) struct Row {
-    pub node: NodeId,
-    pub lock: Plock,
-    pub waits: bool,
-}
-
-/// Maximum rows shown: a full table does not fit in an answer.
-pub(super) const ROWS_MAX: usize = 400;
-
-/// Shows the rows of one lockspace or of all, up to that limit, and returns the total count.
-pub(super) fn rows(
-    snapshot: &Snapshot<'_>,
-    only: Option<u32>,
-    show: &mut dyn FnMut(&Row) -> fmt::Result,
-) -> Result<usize, fmt::Error> {
-    let mut count = 0;
-    let mut each = |row: &Row| {
-        if only.is_some_and(|lockspace| lockspace != row.lock.lockspace) {
-            return Ok(());
-        }
-        count += 1;
-        if count <= ROWS_MAX { show(row) } else { Ok(()) }
-    };
-    let plocks = snapshot.agent.plocks;
-    let me = snapshot.status.node;
-    let (held, serves) = match plocks.server.is_coordinator() {
-        true => (plocks.server.locks(), true),
-        false => (plocks.client.locks(), false),
-    };
-    held.iter().try_for_each(|entry| each(&Row { node: entry.node, lock: entry.lock, waits: false }))?;
-    if serves {
-        let waiters = plocks.server.waiters();
-        waiters
-            .map(|waiter| Row { node: waiter.node, lock: waiter.lock, waits: true })
-            .try_for_each(|row| each(&row))?;
-    } else {
-        let ops = plocks.client.ops().iter().filter(|op| matches!(op.request, PlockRequest::Lock { .. }));
-        ops.map(|op| Row { node: me, lock: op.lock, waits: true }).try_for_each(|row| each(&row))?;
-    }
-    Ok(count)
+/// The members that use the pool, the largest first.
+fn usages(snapshot: &Snapshot<'_>) -> impl Iterator<Item = (NodeId, PlockUsage)> {
+    let all = &snapshot.agent.plocks.usages;
+    let rank = |(node, usage): &(NodeId, PlockUsage)| (u32::MAX - usage.entries, *node);
+    let after =
+        move |last: Option<(u32, NodeId)>| all.iter().copied().filter(|it| Some(rank(it)) > last).min_by_key(rank);
+    core::iter::successors(after(None), move |last| after(Some(rank(last))))
 }
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    let plocks = snapshot.agent.plocks;
-    let awaited = plocks.server.missing_reports();
-    match snapshot.status.view.and_then(|(view, _)| view.coordinator()) {
-        _ if plocks.server.is_coordinator() && !awaited.is_empty() => {
-            writeln!(
-                out,
-                "No locks are granted yet: waiting for {} to report held locks.",
-                WithNames(snapshot, awaited)
-            )?;
-        }
-        _ if plocks.server.is_coordinator() && !plocks.server.serves() => {
-            out.write_str("No locks are granted until the view is active and quorate; see `status`.\n")?;
-        }
-        _ if plocks.server.is_coordinator() => {
-            out.write_str("This node is the lock server. These are the locks of all nodes.\n")?
-        }
-        Some(server) if plocks.client.is_served() => {
-            writeln!(
-                out,
-                "{} is the lock server; `plocks` there shows all locks. These are this node's.",
-                WithNames(snapshot, server)
-            )?;
-        }
-        Some(server) => {
-            writeln!(out, "Waiting for {} to grant locks. These are this node's.", WithNames(snapshot, server))?
-        }
-        None => out.write_str("No locks are granted: there is no view.\n")?,
+    let report = snapshot.agent.plocks;
+    state(snapshot, out)?;
+    let limits = report.limits;
+    writeln!(
+        out,
+        "In use: {} of {} entries. A lock takes one, and a request that waits two.",
+        report.entries(),
+        limits.max
+    )?;
+    for (node, PlockUsage { entries, deadlocks, user, owner, .. }) in usages(snapshot) {
+        write!(out, "{}: {entries}. Most: {} with {} of ", WithNames(snapshot, node), User(user.user), user.entries)?;
+        write!(out, "{}; pid {} with {} of {}.", limits.max_per_user, owner.pid, owner.entries, limits.max_per_owner)?;
+        if deadlocks > 0 { writeln!(out, " Deadlocks: {deadlocks}.") } else { writeln!(out) }?;
     }
-    if plocks.server.is_overfull() {
-        out.write_str(
-            "The nodes hold more locks than this node has room for: none are granted until another node is \
-             coordinator.\n",
-        )?;
-    } else if plocks.server.is_full() {
-        out.write_str("The table is full: new locks fail with ENOLCK.\n")?;
+    if report.files > 0 {
+        let (files, delegated) = (report.files, report.delegated);
+        writeln!(out, "Files of this node: {files}, of which {delegated} are served without the network.")?;
     }
-    match plocks.client.refusals() {
+    match report.notices.refused() {
         0 => {}
-        count => writeln!(out, "Local requests that failed with ENOLCK: {count}")?,
+        count => writeln!(out, "Requests of this node that failed with ENOLCK: {count}")?,
     }
-    let count = rows(snapshot, None, &mut |row| {
-        let Row { node, lock, waits } = row;
-        let kind = if lock.exclusive { "WR" } else { "RD" };
-        let waits = if *waits { "waiting for " } else { "" };
-        write!(
-            out,
-            "{waits}{kind} {}-{} of inode {} in {}, ",
-            lock.start,
-            End(lock.end),
-            lock.inode,
-            Lockspace(snapshot, lock.lockspace)
-        )?;
-        writeln!(out, "{}, pid {}", WithNames(snapshot, *node), lock.pid)
+    if report.rows.is_empty() {
+        return out.write_str("This node has no POSIX locks.\n");
+    }
+    out.write_str(match coordinator(snapshot) == Some(snapshot.status.node) {
+        true => "\nThe locks of this node, and those of the others in shared files:\n",
+        false => "\nThe locks of this node:\n",
     })?;
-    match count.saturating_sub(ROWS_MAX) {
-        _ if count == 0 => out.write_str("No POSIX locks.\n"),
-        0 => Ok(()),
-        more => writeln!(out, "and {more} more"),
+    for (lock, state) in &report.rows {
+        let kind = if lock.exclusive { "WR" } else { "RD" };
+        let state = match state {
+            RowState::Held => "",
+            RowState::Waits => "waiting for ",
+            RowState::Deadlock => "DEADLOCK: waiting for ",
+        };
+        let (end, lockspace) = (End(lock.end), Lockspace(snapshot, lock.lockspace));
+        write!(out, "{state}{kind} {}-{end} of inode {} in {lockspace}, ", lock.start, lock.inode)?;
+        writeln!(out, "{}, pid {}", WithNames(snapshot, lock.node), lock.pid)?;
+    }
+    out.write_str(if report.is_cut_short {
+        "and more; lslocks(8) on each node lists those that it holds\n"
+    } else {
+        ""
+    })
+}
+
+fn coordinator(snapshot: &Snapshot<'_>) -> Option<NodeId> {
+    snapshot.status.view.and_then(|(view, _)| view.coordinator())
+}
+
+/// Says why requests wait, if they do.
+fn state(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
+    let report = snapshot.agent.plocks;
+    let own = snapshot.agent.cluster.node(snapshot.status.node).and_then(|node| node.addresses.first());
+    let port = own.map_or(0, |address| address.lock_port());
+    match coordinator(snapshot) {
+        _ if report.has_overflowed => out.write_str(
+            "No locks are granted: the nodes hold more than this one has room for. Restart its agent, with as large a \
+             locks.max as the others have.\n",
+        ),
+        _ if report.fault == Some(Fault::Device) => {
+            out.write_str("Requests may hang: the kernel's device dlm_plock does not work. Reboot this node.\n")
+        }
+        _ if report.fault == Some(Fault::Port) => {
+            writeln!(out, "Requests of all nodes may wait: another program has UDP port {port}. ss(8) names it.")
+        }
+        None => out.write_str("No locks are granted: there is no view.\n"),
+        Some(_) if !report.missing_reports.is_empty() => writeln!(
+            out,
+            "Requests wait for {} to report. If this lasts, check that UDP port {port} is open \
+             between the nodes.",
+            WithNames(snapshot, report.missing_reports)
+        ),
+        Some(server) if is_stalled(snapshot) => writeln!(
+            out,
+            "Requests wait for the coordinator, {}. See `status`, and `plocks` there. Check that UDP port {port} is \
+             open between the nodes.",
+            WithNames(snapshot, server)
+        ),
+        Some(_) => Ok(()),
     }
 }
 
 pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
-    let plocks = snapshot.agent.plocks;
-    json.flag("serves", plocks.server.is_coordinator())?;
-    json.flag("served", plocks.client.is_served())?;
-    json.flag("full", plocks.server.is_full())?;
-    json.number("refused", plocks.client.refusals())?;
-    let mut count = 0;
-    json.list("locks", |list| {
-        count = rows(snapshot, None, &mut |row| {
+    let report = snapshot.agent.plocks;
+    json.flag("stalled", is_stalled(snapshot))?;
+    json.number("entries", report.entries())?;
+    json.number("max", report.limits.max)?;
+    json.number("max_per_user", report.limits.max_per_user)?;
+    json.number("max_per_owner", report.limits.max_per_owner)?;
+    json.number("files", report.files)?;
+    json.number("delegated", report.delegated)?;
+    json.number("refused", report.notices.refused())?;
+    json.list("nodes", |list| {
+        usages(snapshot).try_for_each(|(node, usage)| {
             list.object("", |json| {
-                let Row { node, lock, waits } = row;
+                json.number("node", node.get())?;
+                json.number("entries", usage.entries)?;
+                json.number("deadlocks", usage.deadlocks)?;
+                json.object("largest_user", |json| holder(&usage.user, json))?;
+                json.object("largest_owner", |json| holder(&usage.owner, json))
+            })
+        })
+    })?;
+    json.list("locks", |list| {
+        report.rows.iter().try_for_each(|(lock, state)| {
+            list.object("", |json| {
                 json.text("lockspace", Lockspace(snapshot, lock.lockspace))?;
                 // Written as strings, since they can exceed 2^53.
                 json.text("inode", lock.inode)?;
                 json.text("start", lock.start)?;
                 json.text("end", End(lock.end))?;
                 json.flag("exclusive", lock.exclusive)?;
-                json.flag("waits", *waits)?;
-                json.number("node", node.get())?;
+                json.flag("waits", *state != RowState::Held)?;
+                json.flag("deadlock", *state == RowState::Deadlock)?;
+                json.number("node", lock.node.get())?;
                 json.number("pid", lock.pid)
             })
-        })?;
-        Ok(())
+        })
     })?;
-    // The count includes locks that the list has no room for.
-    json.number("count", count as u64)
+    json.flag("cut_short", report.is_cut_short)
+}
+
+fn holder(holder: &PlockHolder, json: &mut Json<'_>) -> fmt::Result {
+    json.maybe_number("uid", Some(holder.user).filter(|user| *user != KERNEL_USER))?;
+    json.number("pid", holder.pid)?;
+    json.number("entries", holder.entries)
 }
 
 /// The last byte of a range, or `end`.

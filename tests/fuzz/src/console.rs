@@ -4,7 +4,7 @@ use quorate::api::socket;
 use quorate::base::Nonce;
 use quorate::base::limits::NODES_MAX;
 use quorate::base::trace::Ring;
-use quorate::cluster::plocks::Plocks;
+use quorate::cluster::plocks::report::Report;
 use quorate::cluster::trace::Trace;
 use quorate::cluster::{Boot, Node, Settings};
 use quorate::config::Cluster;
@@ -38,7 +38,7 @@ pub fn with_snapshot<T>(
     let (version, uptime_ms, cpu_ms) = ("0.1.0", now_ms, now_ms);
     let heuristics = &Tracker::new(cluster.qdisk.as_ref(), 0);
     let (drops, preempts, mounts, lockspaces, emulated) = (&[], 0, &[], &[], false);
-    let plocks = &Plocks::new(node.id());
+    let plocks = &Report::new(cluster.locks);
     let agent = AgentInfo {
         cluster,
         version,

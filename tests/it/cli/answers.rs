@@ -5,14 +5,9 @@ use std::fmt::Write as _;
 
 use quorate::api::{Exit, State, reply, socket};
 use quorate::base::limits::DATA_DISKS_MAX;
-use quorate::base::limits::PLOCKS_MAX;
 use quorate::base::lockspace::{LockspaceError, LockspaceName};
 use quorate::base::trace::Ring;
-use quorate::base::{
-    ClusterId, ConfigStamp, Incarnation, NodeSet, PLOCK_ITEMS, Plock, PlockItem, PlockRequest, PlockResult, PrKey,
-    Term, View, ViewId,
-};
-use quorate::cluster::plocks::Plocks;
+use quorate::base::{ClusterId, ConfigStamp, Incarnation, NodeSet, PrKey};
 use quorate::cluster::requests::RequestRefused;
 use quorate::cluster::status::{DataStatus, NodeStatus, QdiskStatus, Stage, Status, TargetRefusal, Waiting};
 use quorate::cluster::trace::DrainWait;
@@ -33,7 +28,6 @@ use quorate::ui::{
     AgentEvent, AgentInfo, Form, LockspaceInfo, LockspaceState, LockspaceWait, MountInfo, MountState, MountWait,
     Snapshot, Topic, answer, usage,
 };
-use quorate::wire::Message;
 
 use crate::support::scene::{self, active, blocked, cluster, node, set, view_id, with};
 use crate::support::text::{fits, golden, unwrapped};
@@ -348,118 +342,6 @@ fn every_state_of_mounts_and_lockspaces_is_shown() {
             writeln!(objects, "{}", crate::support::text::sorted_json(&value[part])).unwrap();
         }
         golden("lockspaces-mounts.json", &objects);
-    });
-}
-
-/// The coordinator shows the locks of all nodes, or the nodes whose reports are missing. Every other node shows its own
-/// locks.
-#[test]
-fn posix_locks_are_shown_on_coordinator_and_members() {
-    let (cluster, status) = (cluster(), active());
-    let (view, _) = status.view.unwrap();
-    let me = status.node;
-    let (incarnation, peer) = (view.incarnations.of(me), view.members.iter().find(|node| *node != me).unwrap());
-    let name = LockspaceName::new("storage").unwrap();
-    let lockspace = LockspaceInfo {
-        name,
-        id: name.id(),
-        members: view.members,
-        change: (12, 3),
-        state: LockspaceState::Running,
-        waits: None,
-        since_ms: 90_000,
-        error: None,
-        unfenced: None,
-    };
-    let mut text = String::new();
-    let mut objects = String::new();
-    let mut show = |what: &str, plocks: &Plocks| {
-        let tracker = scene::tried(&cluster, 1, |_| Outcome::Good);
-        scene::with_plocks(&status, &cluster, (&tracker, &Ring::new()), (&[], &[lockspace], plocks), |snapshot| {
-            let mut shown = String::new();
-            render(Topic::Plocks, Form::Text, snapshot, &mut shown).unwrap();
-            fits(&shown);
-            write!(text, "# {what}\n{shown}").unwrap();
-            answer::answer("dlm_tool plocks storage", snapshot, &mut text).unwrap();
-            let mut json = String::new();
-            render(Topic::Plocks, Form::Json, snapshot, &mut json).unwrap();
-            let value: serde_json::Value = serde_json::from_str(&json).unwrap_or_else(|e| panic!("{e}: {json}"));
-            writeln!(objects, "{}", crate::support::text::sorted_json(&value)).unwrap();
-        });
-    };
-    let lock = Plock { lockspace: name.id(), inode: 66, owner: 7, pid: 4711, exclusive: true, start: 0, end: 99 };
-    let mut plocks = Box::new(Plocks::new(me));
-    show("no view yet", &plocks);
-    plocks.client.request(PlockRequest::Lock { waits: true }, &lock);
-    let coordinated =
-        View { id: ViewId { term: Term { node: Some(me), incarnation, ..view.id.term }, ..view.id }, ..view };
-    plocks.follow(0, incarnation, Some(&coordinated), true);
-    plocks.turn(0, &mut |_, _| {}, &mut |_, _, _| {});
-    show("the coordinator waits for the reports of the members", &plocks);
-    let holds = Plock { inode: 1 << 60, exclusive: false, start: 5, end: i64::MAX as u64, ..lock };
-    for node in view.members.iter().filter(|node| *node != me) {
-        let mut items = [None; PLOCK_ITEMS];
-        items[0] = (node == peer).then_some(PlockItem::Holds(holds));
-        items[1] = (node == peer).then_some(PlockItem::Holds(Plock { lockspace: 1, ..holds }));
-        items[2] = Some(PlockItem::Ready);
-        let ask = Message::PlockRequests { term: coordinated.id.term, batch: 1, items, received_batch: 0 };
-        plocks.frame(0, (node, view.incarnations.of(node)), &ask, &mut |_, _, _| {});
-    }
-    plocks.turn(1_000, &mut |_, _| {}, &mut |_, _, _| {});
-    plocks.client.request(PlockRequest::Lock { waits: true }, &Plock { inode: 1 << 60, owner: 8, pid: 12, ..lock });
-    plocks.turn(2_000, &mut |_, _| {}, &mut |_, _, _| {});
-    show("the coordinator grants locks", &plocks);
-    let without = View { members: view.members.without(NodeSet::of(peer)), ..coordinated };
-    plocks.follow(3_000, incarnation, Some(&without), false);
-    show("a member is evicted and not proven fenced", &plocks);
-    let elsewhere = Term { counter: view.id.term.counter + 1, node: Some(peer), incarnation: Incarnation(1) };
-    plocks.follow(4_000, incarnation, Some(&View { id: ViewId { term: elsewhere, ..view.id }, ..view }), true);
-    show("another node is the coordinator", &plocks);
-    golden("plocks.txt", &text);
-    golden("plocks.json", &objects);
-}
-
-/// `plocks` and `events` explain why fcntl(2) fails with ENOLCK.
-#[test]
-fn a_full_table_of_posix_locks_is_shown() {
-    let (cluster, status) = (cluster(), active());
-    let (view, _) = status.view.unwrap();
-    let (me, incarnation) = (status.node, view.incarnations.of(status.node));
-    let alone = View {
-        id: ViewId { term: Term { node: Some(me), incarnation, ..view.id.term }, ..view.id },
-        members: NodeSet::of(me),
-        ..view
-    };
-    let mut plocks = Box::new(Plocks::new(me));
-    plocks.follow(0, incarnation, Some(&alone), true);
-    let mut refused = 0;
-    for at in 0..=PLOCKS_MAX as u64 {
-        let lock = Plock { lockspace: 1, inode: 66, owner: 7, pid: 4711, exclusive: true, start: 2 * at, end: 2 * at };
-        plocks.client.request(PlockRequest::Lock { waits: true }, &lock);
-        plocks.turn(0, &mut |_, _| {}, &mut |_, _, result| refused += u32::from(result == PlockResult::NoRoom));
-    }
-    assert_eq!(refused, 1);
-    let mut ring = Ring::new();
-    for unlocks in [false, true] {
-        ring.record(0, AgentEvent::PlockRefused { unlocks });
-    }
-    let tracker = scene::tried(&cluster, 1, |_| Outcome::Good);
-    scene::with_plocks(&status, &cluster, (&tracker, &ring), (&[], &[], &plocks), |snapshot| {
-        let (mut text, mut events, mut json) = (String::new(), String::new(), String::new());
-        render(Topic::Plocks, Form::Text, snapshot, &mut text).unwrap();
-        render(Topic::Plocks, Form::Json, snapshot, &mut json).unwrap();
-        render(Topic::Events, Form::Text, snapshot, &mut events).unwrap();
-        fits(&text);
-        fits(&events);
-        let head: Vec<_> = text.lines().take(3).collect();
-        let want = [
-            "This node is the lock server. These are the locks of all nodes.",
-            "The table is full: new locks fail with ENOLCK.",
-            "Local requests that failed with ENOLCK: 1",
-        ];
-        assert_eq!(head, want);
-        assert!(json.contains("\"full\":true,\"refused\":1,"), "{json}");
-        assert_eq!(events.matches("ENOLCK").count(), 2, "{events}");
     });
 }
 

@@ -4,6 +4,7 @@ mod answers;
 mod check_disk;
 mod client;
 mod health;
+mod plocks;
 mod pr_commands;
 mod qdisk_commands;
 mod qdisk_show;

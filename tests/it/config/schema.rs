@@ -115,8 +115,8 @@ fn the_largest_configuration_can_be_encoded() {
     }
     for n in 1..=64 {
         text.push_str(&format!(
-            "[[node]]\nid = {n}\nname = \"{}{n:02}\"\nvotes = 500\naddresses = [\"[fd00::{n:x}]:65535\", \
-             \"[fd01::{n:x}]:65535\"]\nmac = \"52:54:00:ff:ff:{n:02x}\"\n",
+            "[[node]]\nid = {n}\nname = \"{}{n:02}\"\nvotes = 500\naddresses = [\"[fd00::{n:x}]:65534\", \
+             \"[fd01::{n:x}]:65534\"]\nmac = \"52:54:00:ff:ff:{n:02x}\"\n",
             "n".repeat(30)
         ));
     }

@@ -8,7 +8,7 @@ use quorate::base::service::{
 };
 use quorate::base::{
     Account, Change, ConfigStamp, DiskSet, Incarnation, JoinGeneration, JoinGenerations, LockspaceName, NodeFailure,
-    NodeSet, Nonce, PLOCK_ITEMS, Phase, Plock, PlockAnswer, PlockItem, PlockRequest, PlockResult, Proposal, Text,
+    NodeSet, Nonce, Phase, Proposal, Text,
 };
 use quorate::disk::NodeFlags;
 use quorate::wire::envelope::{HEAD_BYTES, TAG_BYTES};
@@ -108,20 +108,6 @@ fn every_message() -> Vec<(&'static str, Message)> {
         ("abandoned", Message::Abandoned { id }),
         ("lockspace-stop", Message::LockspaceOrder { change: change(4), name: storage, order: LockspaceOrder::Stop }),
         ("lockspace-start", Message::LockspaceOrder { change: change(4), name: storage, order: start() }),
-        (
-            "plock-requests",
-            Message::PlockRequests { term: term(4, 2), batch: 6, items: plock_items(), received_batch: 2 },
-        ),
-        (
-            "plock-answers",
-            Message::PlockAnswers {
-                term: term(4, 2),
-                incarnation: Incarnation(69),
-                batch: 3,
-                answers: plock_answers(),
-                received_batch: 6,
-            },
-        ),
         ("greeting", Message::Greeting { known_incarnation: Incarnation(70), seen_ms_ago: Some(1200) }),
         ("removed", Message::Removed { config: ConfigStamp { version: 8, digest: 0x8765_4321 } }),
         ("accept-directives", Message::Accept { round: 6, proposal: proposal_with_directives() }),
@@ -171,39 +157,6 @@ fn services() -> Message {
         services: [service; _],
         request: Some(service_request()),
     })
-}
-
-const PLOCK: Plock = Plock {
-    lockspace: 0x6417_9744,
-    inode: 66,
-    owner: 0xffff_8880_0000_1000,
-    pid: 4711,
-    exclusive: true,
-    start: 10,
-    end: 19,
-};
-
-fn plock_items() -> [Option<PlockItem>; PLOCK_ITEMS] {
-    let request = |op, request| Some(PlockItem::Request { op, request, lock: PLOCK });
-    let mut items = [None; PLOCK_ITEMS];
-    items[0] = Some(PlockItem::Holds(Plock { exclusive: false, ..PLOCK }));
-    items[1] = Some(PlockItem::Ready);
-    items[2] = Some(PlockItem::Leaves(PLOCK.lockspace));
-    items[3] = request(70, PlockRequest::Lock { waits: true });
-    items[4] = request(71, PlockRequest::Unlock { closes: true });
-    items[5] = request(72, PlockRequest::Get);
-    items[6] = request(73, PlockRequest::Cancel);
-    items
-}
-
-fn plock_answers() -> [Option<PlockAnswer>; PLOCK_ITEMS] {
-    let mut answers = [None; PLOCK_ITEMS];
-    let in_the_way = PlockResult::Conflict { node: node(3), lock: PLOCK };
-    let results = [PlockResult::Done, PlockResult::Busy, PlockResult::NoRoom, PlockResult::Free, in_the_way];
-    for ((place, result), op) in answers.iter_mut().zip(results).zip(70..) {
-        *place = Some(PlockAnswer { op, result });
-    }
-    answers
 }
 
 fn change(number: u32) -> Change {
@@ -323,41 +276,14 @@ fn the_largest_messages_fit() {
             },
         },
     ];
-    let longest = largest.into_iter().chain(plocks_max()).map(|message| {
+    let longest = largest.into_iter().map(|message| {
         let frame = sealed(&envelope(1), &message);
         assert_eq!(verifier().open(&frame).map(|opened| opened.message), Ok(message));
         frame.len()
     });
     let longest: Vec<usize> = longest.collect();
-    println!(
-        "promise, accept, commit, heartbeat, lockspaces, their order, plock requests and answers: {longest:?} bytes"
-    );
+    println!("promise, accept, commit, heartbeat, lockspaces, their order: {longest:?} bytes");
     assert!(longest.iter().all(|&len| len <= FRAME_BYTES_MAX));
-}
-
-fn plocks_max() -> [Message; 2] {
-    let lock = Plock {
-        lockspace: u32::MAX,
-        inode: u64::MAX,
-        owner: u64::MAX,
-        pid: u32::MAX,
-        exclusive: true,
-        start: u64::MAX,
-        end: u64::MAX,
-    };
-    let item = PlockItem::Request { op: u32::MAX, request: PlockRequest::Unlock { closes: true }, lock };
-    let answer = PlockAnswer { op: u32::MAX, result: PlockResult::Conflict { node: node(64), lock } };
-    let (term, batch, received_batch) = (term_max(), u32::MAX, u32::MAX);
-    [
-        Message::PlockRequests { term, batch, items: [Some(item); PLOCK_ITEMS], received_batch },
-        Message::PlockAnswers {
-            term,
-            incarnation: Incarnation(u32::MAX),
-            batch,
-            answers: [Some(answer); PLOCK_ITEMS],
-            received_batch,
-        },
-    ]
 }
 
 #[test]

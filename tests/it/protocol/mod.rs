@@ -3,6 +3,7 @@
 mod frames;
 mod heuristics;
 mod node;
+mod plock_frames;
 mod plocks;
 mod qdisk_records;
 mod votes;

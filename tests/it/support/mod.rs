@@ -3,6 +3,7 @@
 pub mod dir;
 pub mod lab;
 pub mod namespace;
+pub mod plocks;
 pub mod process;
 pub mod samples;
 pub mod scene;

@@ -8,7 +8,7 @@ use quorate::base::{
     PrKey, Term, View, ViewId,
 };
 use quorate::cluster::event::SelfFence;
-use quorate::cluster::plocks::Plocks;
+use quorate::cluster::plocks::report::Report;
 use quorate::cluster::requests::{Departure, DepartureReason, GiveUpRefused, RequestRefused};
 use quorate::cluster::status::{DataStatus, DiskRole, NodeStatus, QdiskStatus, Stage, Status, TargetRefusal, Waiting};
 use quorate::cluster::trace::Trace;
@@ -328,7 +328,7 @@ pub fn with_gate<T>(
     (mounts, lockspaces): (&[MountInfo], &[LockspaceInfo]),
     run: impl FnOnce(&Snapshot<'_>) -> T,
 ) -> T {
-    with_plocks(status, cluster, (tracker, traces), (mounts, lockspaces, &Plocks::new(status.node)), run)
+    with_plocks(status, cluster, (tracker, traces), (mounts, lockspaces, &Report::new(cluster.locks)), run)
 }
 
 /// A loop with one slow turn.
@@ -344,7 +344,7 @@ pub fn with_plocks<T>(
     status: &Status,
     cluster: &Cluster,
     (tracker, traces): (&Tracker, &Ring<AgentEvent>),
-    (mounts, lockspaces, plocks): (&[MountInfo], &[LockspaceInfo], &Plocks),
+    (mounts, lockspaces, plocks): (&[MountInfo], &[LockspaceInfo], &Report),
     run: impl FnOnce(&Snapshot<'_>) -> T,
 ) -> T {
     let departures = departures();

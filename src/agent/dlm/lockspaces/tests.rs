@@ -67,19 +67,13 @@ impl Files for FakeKernel {
 impl Lockspaces {
     pub(in crate::agent) fn fake() -> Lockspaces {
         let commands = Worker::start_ordinary("fake", |Job { op, .. }| Done { op, result: Ok(()) }).unwrap();
-        Lockspaces { commands, shared: Arc::new(shared()), under_way: None, plocks: None }
+        Lockspaces { commands, shared: Arc::new(shared()), under_way: None }
     }
 
     /// Lets the kernel have the lockspace of a mounted file system, or none.
     pub(in crate::agent) fn fake_mount(&self, mounted: bool) {
         let seen = Seen { name: name(), inode: 1, progress: Default::default() };
         self.shared.state().table.found(mounted.then_some(seen).as_slice(), 0, &mut |_| {});
-    }
-
-    /// Queues a request for one byte. False if the queue is full.
-    pub(in crate::agent) fn fake_request(&self, byte: u64) -> bool {
-        let lock = Plock { lockspace: 1, inode: 1, owner: byte, pid: 1, exclusive: true, start: byte, end: byte };
-        self.shared.state().requests.push_back((PlockRequest::Lock { waits: false }, lock)).is_ok()
     }
 }
 

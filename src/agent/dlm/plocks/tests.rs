@@ -1,0 +1,177 @@
+//! The thread with real sockets. A socket pair stands in for the kernel's device.
+
+use std::net::Ipv4Addr;
+use std::os::unix::net::UnixDatagram;
+use std::time::Duration;
+
+use zerocopy::{FromZeros, IntoBytes};
+
+use super::*;
+use crate::agent::net::peers::Peers;
+use crate::base::{Incarnation, Incarnations, NodeSet, Term, View, ViewId};
+use crate::cluster::plocks::WINDOW;
+use crate::cluster::plocks::report::Fault;
+use crate::config::build::Loopback;
+use crate::drv::dlm::plock::{Info, OP_LOCK, OP_UNLOCK};
+use crate::wire::Message;
+
+const INCARNATION: Incarnation = Incarnation(1);
+const EAGAIN: i32 = -11;
+
+/// Two nodes at loopback addresses that no other test has.
+fn cluster(test: u8) -> Box<Cluster> {
+    let plan = Loopback { name: "a", id: 1, nodes: 2, first_port: 9000, key: [7; 32], data: "d", qdisk: None };
+    let mut cluster = Box::new(plan.cluster().unwrap());
+    let [.., high, low] = std::process::id().to_be_bytes();
+    for node in &mut cluster.nodes {
+        node.addresses[0].ip = Ipv4Addr::new(127, high, low, 10 * test + node.id.get()).into();
+    }
+    cluster
+}
+
+/// The kernel's end of the device.
+struct Kernel(UnixDatagram);
+
+impl Kernel {
+    fn new() -> (Kernel, Device) {
+        let (ours, theirs) = UnixDatagram::pair().unwrap();
+        ours.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+        theirs.set_nonblocking(true).unwrap();
+        (Kernel(ours), Device::from(std::os::fd::OwnedFd::from(theirs)))
+    }
+
+    /// Requests the first byte of a file in lockspace 1.
+    fn send(&self, optype: u8, wait: u8, owner: u64) {
+        let info = Info { version: [1, 2, 0], optype, ex: 1, wait, fsid: 1, number: 66, owner, ..Info::new_zeroed() };
+        self.0.send(info.as_bytes()).unwrap();
+    }
+
+    fn receive(&self) -> Info {
+        let mut info = Info::new_zeroed();
+        self.0.recv(info.as_mut_bytes()).expect("an answer");
+        info
+    }
+
+    fn ask(&self, optype: u8, owner: u64) -> i32 {
+        self.send(optype, 0, owner);
+        self.receive().rv
+    }
+}
+
+/// Starts both nodes, and lets them hear each other and follow one view.
+fn start(cluster: &Cluster) -> [(Kernel, PlockThread); 2] {
+    let (ids, members) = ([0, 1].map(|index| cluster.nodes[index].id), NodeSet(0b11));
+    let nonce = |node: NodeId| Nonce(node.get().into());
+    let mut peers = ids.map(|node| Peers::bind(cluster, node, nonce(node)).unwrap());
+    let greeting = Message::Greeting { known_incarnation: Incarnation::NONE, seen_ms_ago: None };
+    while peers.iter().any(|peers| members.iter().all(|node| peers.contacts(cluster, members).of(node).is_none())) {
+        for peers in &mut peers {
+            peers.send(members.without(NodeSet::of(peers.me())), INCARNATION, &greeting);
+            while peers.receive(0, 1).is_some() {
+                peers.take_ungreeted().into_iter().for_each(|to| peers.greet(0, &to, INCARNATION, &greeting));
+            }
+        }
+    }
+    let id = ViewId { term: Term { counter: 1, node: Some(ids[0]), incarnation: INCARNATION }, sequence: 1 };
+    let view = View { id, members, incarnations: Incarnations([INCARNATION; _]), ..View::of_test() };
+    let membership = Membership { incarnation: INCARNATION, view: Some(view), active: true, nodes: 2 };
+    peers.map(|peers| {
+        let (kernel, device) = Kernel::new();
+        let mut thread = PlockThread::start(cluster, peers.me(), nonce(peers.me()), Some(Ok(device))).unwrap();
+        thread.follow(0, &membership, || peers.contacts(cluster, members));
+        assert!(!thread.is_pending());
+        (kernel, thread)
+    })
+}
+
+#[test]
+fn a_crowd_waits_for_the_lock_of_another_node() {
+    const CROWD: u64 = 8 * WINDOW as u64;
+    let [(first, _first), (second, _second)] = start(&cluster(1));
+    assert_eq!((first.ask(OP_LOCK, 0), second.ask(OP_LOCK, 0)), (0, EAGAIN));
+    (1..=CROWD).for_each(|owner| second.send(OP_LOCK, 1, owner));
+    assert_eq!((second.ask(OP_LOCK, 0), first.ask(OP_UNLOCK, 0)), (EAGAIN, 0));
+    for owner in 1..=CROWD {
+        // A grant may overtake the answer to the unlock that has caused it.
+        let granted = std::iter::repeat_with(|| second.receive()).find(|answer| answer.optype == OP_LOCK).unwrap();
+        assert_eq!((granted.owner, granted.rv, first.ask(OP_LOCK, 0)), (owner, 0, EAGAIN));
+        second.send(OP_UNLOCK, 0, owner);
+    }
+    first.send(OP_LOCK, 1, 0);
+    assert_eq!(first.receive().rv, 0);
+}
+
+#[test]
+fn an_unmount_drops_the_locks_of_that_mount_only() {
+    let [(first, _first), (second, mut thread)] = start(&cluster(2));
+    for owner in 1..50 {
+        thread.follow_lockspaces([1].into());
+        assert_eq!((second.ask(OP_LOCK, owner), first.ask(OP_LOCK, 0)), (0, EAGAIN));
+        thread.follow_lockspaces(heapless::Vec::new());
+    }
+    first.send(OP_LOCK, 1, 0);
+    assert_eq!(first.receive().rv, 0);
+}
+
+#[test]
+fn the_main_loop_never_waits_for_the_thread() {
+    let cluster = cluster(3);
+    let mut thread = PlockThread::start(&cluster, cluster.nodes[0].id, Nonce(1), None).unwrap();
+    let (mailbox, membership) = (Arc::clone(&thread.mailbox), Membership { nodes: 2, ..Membership::NONE });
+    let held = (mailbox.orders.lock().unwrap(), mailbox.report.lock().unwrap());
+    mailbox.has_report.store(true, Ordering::SeqCst);
+    thread.follow(0, &membership, || Contacts::NONE);
+    thread.collect(0, &mut Report::new(cluster.locks), &mut |_| {});
+    assert!(thread.is_pending());
+    drop(held);
+    thread.follow(1, &membership, || Contacts::NONE);
+    assert!(!thread.is_pending() && mailbox.orders.lock().unwrap().membership == membership);
+}
+
+#[test]
+fn requests_wake_the_thread_only_while_it_can_take_them() {
+    let (cluster, (kernel, device)) = (cluster(4), Kernel::new());
+    let (me, mailbox) = (cluster.nodes[0].id, Arc::new(Mailbox::new(cluster.locks).unwrap()));
+    let plocks = Box::new(Plocks::new(me, cluster.locks, false).unwrap());
+    let mut thread = Thread::new(plocks, Link::new(&cluster, me, Nonce(1)), Some(Ok(device)), mailbox);
+    // Without a view no request is answered.
+    for owner in 0..=WINDOW {
+        kernel.send(OP_LOCK, 0, owner as u64);
+        let readable = thread.wait(Some(0));
+        assert_eq!(readable.device, owner < WINDOW);
+        thread.turn(0, &readable);
+    }
+}
+
+#[test]
+fn notices_of_a_kind_are_logged_ever_more_rarely() {
+    let cluster = cluster(5);
+    let mut thread = PlockThread::start(&cluster, cluster.nodes[0].id, Nonce(1), None).unwrap();
+    let (mut report, mut logged) = (Report::new(cluster.locks), Vec::new());
+    for second in 0..200_000 {
+        if second < 200 || (150_000..150_100).contains(&second) {
+            report.notices.add(Notice::Deadlock { pid: second, inode: 1 });
+        }
+        thread.collect(1_000 * u64::from(second), &mut report, &mut |notice| logged.push(notice));
+    }
+    assert_eq!(logged, [0, 60, 180, 199, 150_000, 150_060, 150_099].map(|pid| Notice::Deadlock { pid, inode: 1 }));
+}
+
+#[test]
+fn a_port_that_is_taken_is_reported_and_bound_later() {
+    let cluster = cluster(6);
+    let address = cluster.nodes[0].addresses[0];
+    let squatter = std::net::UdpSocket::bind((address.ip, address.lock_port())).unwrap();
+    let mut thread = PlockThread::start(&cluster, cluster.nodes[0].id, Nonce(1), None).unwrap();
+    let (mut report, begun) = (Report::new(cluster.locks), std::time::Instant::now());
+    let mut wait_for = |fault| {
+        while report.fault != fault {
+            assert!(begun.elapsed() < Duration::from_secs(60), "the fault is not {fault:?}");
+            std::thread::yield_now();
+            thread.collect(0, &mut report, &mut |_| {});
+        }
+    };
+    wait_for(Some(Fault::Port));
+    drop(squatter);
+    wait_for(None);
+}
