@@ -1,8 +1,8 @@
 //! The end of the firewall test that runs on each machine: `quorate child ports ADDRESS UDP TCP EXPECTED`.
 //!
-//! It prints a line of JSON with the protocols whose port is taken, reads a line with the addresses to probe, and
-//! prints a line with the probes that have arrived. It sends until its input ends. With no probes expected it only
-//! sends.
+//! It prints a line of JSON with the ports that are taken, reads a line with the addresses to probe, and prints a line
+//! with the probes that have arrived. It sends until its input ends. With no probes expected it only sends. The UDP
+//! port after the given one, which is that of POSIX locks, is tested too.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
@@ -19,9 +19,14 @@ const ROUND: Timespec = Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
 const ROUNDS_TO_REPORT: u32 = 40;
 const ROUNDS_MAX: u32 = 600;
 
+/// The name of a port in the first line.
+pub(super) fn port_name(protocol: &str, port: u16) -> String {
+    format!("{protocol} port {port}")
+}
+
 /// The name of a probe in the last line.
-pub(super) fn arrival(protocol: &str, from: IpAddr) -> String {
-    format!("{protocol}/{from}")
+pub(super) fn arrival(port_name: &str, from: IpAddr) -> String {
+    format!("{port_name}/{from}")
 }
 
 /// Runs the task.
@@ -34,12 +39,16 @@ pub fn serve(arguments: &[&str]) -> Exit {
 }
 
 fn exchange(own: IpAddr, udp_port: u16, tcp_port: u16, expected: usize) -> io::Result<()> {
-    let udp = (expected > 0).then(|| UdpSocket::bind((own, udp_port)).ok()).flatten();
+    let udp_ports = [udp_port, udp_port.saturating_add(1)];
+    let udp = udp_ports
+        .map(|port| (port_name("UDP", port), (expected > 0).then(|| UdpSocket::bind((own, port)).ok()).flatten()));
+    let tcp_name = port_name("TCP", tcp_port);
     let tcp = (expected > 0).then(|| TcpListener::bind(SocketAddr::new(own, tcp_port)).ok()).flatten();
-    udp.iter().try_for_each(|socket| socket.set_nonblocking(true))?;
+    udp.iter().flat_map(|(_, socket)| socket).try_for_each(|socket| socket.set_nonblocking(true))?;
     tcp.iter().try_for_each(|socket| socket.set_nonblocking(true))?;
-    let taken = [("UDP", udp.is_none()), ("TCP", tcp.is_none())].into_iter().filter(|(_, is)| *is && expected > 0);
-    println!("{}", serde_json::Value::from_iter(taken.map(|(protocol, _)| protocol)));
+    let all = udp.iter().map(|(name, socket)| (name, socket.is_none())).chain([(&tcp_name, tcp.is_none())]);
+    let taken = all.filter(|(_, is_taken)| *is_taken && expected > 0);
+    println!("{}", serde_json::Value::from_iter(taken.map(|(name, _)| name.as_str())));
 
     let mut line = String::new();
     io::stdin().read_line(&mut line)?;
@@ -49,12 +58,16 @@ fn exchange(own: IpAddr, udp_port: u16, tcp_port: u16, expected: usize) -> io::R
     let _calls = peers.iter().map(|&peer| call(own, (peer, tcp_port).into())).collect::<io::Result<Vec<_>>>()?;
     let (mut arrived, mut reported) = (Vec::new(), false);
     for round in 0..ROUNDS_MAX {
-        peers.iter().for_each(|&peer| _ = sender.send_to(b"probe", (peer, udp_port)));
+        for port in udp_ports {
+            peers.iter().for_each(|&peer| _ = sender.send_to(b"probe", (peer, port)));
+        }
         if poll(&mut [PollFd::new(&io::stdin(), PollFlags::IN)], Some(&ROUND))? > 0 {
             break;
         }
-        let datagrams = std::iter::from_fn(|| Some(arrival("UDP", udp.as_ref()?.recv_from(&mut [0]).ok()?.1.ip())));
-        for probe in datagrams.chain(std::iter::from_fn(|| accept(tcp.as_ref()?))) {
+        let datagrams = udp.iter().flat_map(|(name, socket)| {
+            std::iter::from_fn(move || Some(arrival(name, socket.as_ref()?.recv_from(&mut [0]).ok()?.1.ip())))
+        });
+        for probe in datagrams.chain(std::iter::from_fn(|| Some(arrival(&tcp_name, accept(tcp.as_ref()?)?)))) {
             if !arrived.contains(&probe) {
                 arrived.push(probe);
             }
@@ -76,9 +89,9 @@ fn call(own: IpAddr, to: SocketAddr) -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-fn accept(listener: &TcpListener) -> Option<String> {
+fn accept(listener: &TcpListener) -> Option<IpAddr> {
     let (stream, from) = listener.accept().ok()?;
     // A reset leaves no connection behind on the port of the DLM.
     let _ = sockopt::set_socket_linger(&stream, Some(Duration::ZERO));
-    Some(arrival("TCP", from.ip()))
+    Some(from.ip())
 }

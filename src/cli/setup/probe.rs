@@ -1,4 +1,4 @@
-//! Finds firewalls: every machine sends to the agent's UDP port and the DLM's TCP port of every other one.
+//! Finds firewalls: every machine sends to the agent's UDP ports and the DLM's TCP port of every other one.
 //!
 //! A machine whose agent runs only sends. Its DLM would take a probe for a new connection from that node.
 //! So does one whose firewall this run is going to open.
@@ -9,7 +9,7 @@ use super::amend::node_of;
 use super::checks::VERSION;
 use super::hosts::Hosts;
 use super::plan::Goal;
-use super::ports::arrival;
+use super::ports::{arrival, port_name};
 use super::step::Plan;
 use super::survey::Survey;
 use super::system::{DLM_PORT, opens_firewall};
@@ -24,7 +24,7 @@ struct Prober<'a> {
     ip: IpAddr,
     dialogue: Dialogue,
     listens: bool,
-    /// The protocols whose port another program has.
+    /// The ports that another program has.
     taken: Vec<String>,
 }
 
@@ -72,7 +72,7 @@ async fn probe(hosts: &Hosts, goal: &Goal, network: usize, plan: &mut Plan) -> R
     let mut probers = Vec::new();
     for ((link, machine), ip) in hosts.links.iter().zip(&hosts.surveys).zip(addresses) {
         let Some(ip) = ip.filter(is_unique) else { continue };
-        let expected = if can_listen(machine) { 2 * peers } else { 0 };
+        let expected = if can_listen(machine) { 3 * peers } else { 0 };
         let script = format!("{} child ports {ip} {udp_port} {DLM_PORT} {expected}", program(link, machine).await?);
         let mut dialogue = link.start(&script).await?;
         let taken = receive(&mut dialogue).await?;
@@ -83,19 +83,23 @@ async fn probe(hosts: &Hosts, goal: &Goal, network: usize, plan: &mut Plan) -> R
         let line = others.map(|other| other.ip.to_string()).collect::<Vec<_>>().join(" ");
         probers[at].dialogue.send(&line, TIMEOUT_S).await?;
     }
-    let (udp, tcp) = (("UDP", udp_port, "heartbeats"), ("TCP", DLM_PORT, "the locks of GFS2"));
+    let has_locks = goal.choices.gfs2.is_some();
+    let ports = [
+        (port_name("UDP", udp_port), if network == 0 { "heartbeats" } else { "the second network" }, true),
+        (port_name("UDP", udp_port.saturating_add(1)), "POSIX locks", has_locks),
+        (port_name("TCP", DLM_PORT), "the locks of GFS2", has_locks),
+    ];
     // The DLM uses the first network only.
-    let ports: &[_] = if network == 0 { &[udp, tcp] } else { &[("UDP", udp_port, "the second network")] };
+    let ports = &ports[..if network == 0 { 3 } else { 2 }];
     for at in 0..probers.len() {
         let arrived = receive(&mut probers[at].dialogue).await?;
         let Prober { machine, ip, listens, taken, .. } = &probers[at];
-        for &(protocol, port, purpose) in ports {
-            let fatal = protocol == "UDP" || goal.choices.gfs2.is_some();
-            let port = format!("{protocol} port {port} of {}, which is needed for {purpose}", machine.name());
-            if taken.iter().any(|taken| taken == protocol) {
+        for &(ref name, purpose, fatal) in ports {
+            let port = format!("{name} of {}, which is needed for {purpose}", machine.name());
+            if taken.contains(name) {
                 plan.problem(fatal, format!("Another program has {port}. `ss -lntup` there names it."));
             }
-            let is_lost = |other: &&Prober<'_>| other.ip != *ip && !arrived.contains(&arrival(protocol, other.ip));
+            let is_lost = |other: &&Prober<'_>| other.ip != *ip && !arrived.contains(&arrival(name, other.ip));
             let missing: Vec<_> = probers.iter().filter(is_lost).map(|other| other.machine.name()).collect();
             if *listens && !missing.is_empty() {
                 let rules = if machine.has("runs firewalld") { "firewall-cmd --list-all" } else { "nft list ruleset" };

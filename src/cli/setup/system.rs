@@ -159,8 +159,9 @@ fn firewall(machine: &Survey, node: &Node) -> String {
         script += &format!(
             "zone=$(firewall-cmd --get-zone-of-interface {interface}) ||\n  zone=$(firewall-cmd --get-default-zone)\n\
              rule='--add-rich-rule=rule family=ipv{family} source address={source}'\n\
-             set -- --zone \"$zone\" \"$rule port port={} protocol=udp accept\"\n",
-            address.port
+             set -- --zone \"$zone\" \"$rule port port={}-{} protocol=udp accept\"\n",
+            address.port,
+            address.lock_port()
         );
         if index == 0 {
             script += &format!("set -- \"$@\" \"$rule port port={DLM_PORT} protocol=tcp accept\"\n");
