@@ -1,7 +1,6 @@
 //! The command line of `cargo xtask sim`.
 
 use std::fmt;
-use std::io::Write;
 use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,19 +11,10 @@ use quorate::scsi::target::Personality;
 
 use crate::options::{Accident, Fault, Options};
 use crate::overrides::{Nuisance, Overrides, parse_accident, parse_faults, parse_target, parse_without};
+pub use crate::print::{note, print_line};
 use crate::report::{Counters, Report};
 use crate::shrink::Shrink;
-use crate::{digest, directed, run_caught};
-
-/// Prints a line to stdout. A closed pipe is ignored, so that it cannot change the verdict.
-pub fn print_line(line: fmt::Arguments) {
-    let _ = writeln!(std::io::stdout(), "{line}");
-}
-
-/// Prints a line to stderr and ignores a closed pipe.
-pub fn note(line: fmt::Arguments) {
-    let _ = writeln!(std::io::stderr(), "{line}");
-}
+use crate::{digest, directed, plocks, run_caught};
 
 /// Simulate clusters with injected faults and check every invariant.
 #[derive(FromArgs)]
@@ -36,7 +26,9 @@ pub fn note(line: fmt::Arguments) {
     \x20               any of the above with this one on\n\
     With a policy that answers at random (tests/mutants/random_policy.rs):\n\
     --random-policy ...\n\
-    \x20               any of the above, with --only-safety")]
+    \x20               any of the above, with --only-safety\n\
+    POSIX locks alone, under synthetic views:\n\
+    --plocks [--seeds N] [--from N] [--seed N]")]
 struct Arguments {
     /// number of seeds to run (default 200)
     #[argh(option, default = "200")]
@@ -126,6 +118,10 @@ const STACK_BYTES: usize = 64 << 20;
 
 /// Runs a command line. `name` is the command as the user typed it.
 pub fn command(name: &str, args: &[&str]) -> ExitCode {
+    if args.contains(&"--plocks") {
+        let rest: Vec<&str> = args.iter().copied().filter(|arg| *arg != "--plocks").collect();
+        return plocks::command(&format!("{name} --plocks"), &rest);
+    }
     let arguments = match Arguments::from_args(&[name], args) {
         Ok(arguments) => arguments,
         Err(exit) => {

@@ -20,6 +20,7 @@
 //! | [`unit`] | a data disk: the product's target model behind SCSI bytes, with the quirks of real targets |
 //! | [`device_server`] | the SCSI bytes |
 //! | [`explore`] | one and two deviations at every output of a calm run |
+//! | [`plocks`] | POSIX locks: hosts, checkers, and worlds of their own |
 //! | [`qdisk`] | the sectors of the quorum disk |
 //! | [`report`] | the output of a run |
 //! | [`front`] | the command line |
@@ -37,6 +38,8 @@ pub mod fault;
 pub mod front;
 pub mod options;
 pub mod overrides;
+pub mod plocks;
+mod print;
 pub mod qdisk;
 pub mod queue;
 pub mod report;

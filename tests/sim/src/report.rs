@@ -124,6 +124,8 @@ pub struct Counters {
     pub writes_refused: u64,
     /// Lockspaces started by kernels.
     pub lockspace_starts: u64,
+    /// The events of POSIX locks.
+    pub plocks: BTreeMap<&'static str, u64>,
     /// Views that activated a new configuration.
     pub configs_agreed: u64,
     /// How often a node changed to a new configuration.
@@ -197,6 +199,7 @@ impl Counters {
         add_all(&mut self.splits, &other.splits);
         add_all(&mut self.disk_roles, &other.disk_roles);
         add_all(&mut self.services, &other.services);
+        add_all(&mut self.plocks, &other.plocks);
         add_all(&mut self.inputs, &other.inputs);
         add_all(&mut self.lost_answers, &other.lost_answers);
         add_all(&mut self.self_fences, &other.self_fences);
@@ -274,6 +277,7 @@ impl Counters {
             ),
             ("writes", pairs(&[("taken", self.writes_taken), ("refused", self.writes_refused)])),
             ("lockspaces", pairs(&[("started", self.lockspace_starts)])),
+            ("POSIX locks", named(&self.plocks)),
             ("configurations", pairs(&[("agreed", self.configs_agreed), ("taken", self.configs_taken)])),
             ("data disks", named(&self.disk_roles)),
             ("services", named(&self.services)),

@@ -7,5 +7,6 @@ mod directed;
 mod hosts;
 mod incarnations;
 mod network;
+mod plocks;
 mod seeds;
 mod unit;

@@ -28,6 +28,10 @@ mod outages;
 mod path_jobs;
 mod paths;
 mod pauses;
+mod plock_bench;
+mod plock_holders;
+mod plock_pool;
+mod plock_service;
 mod returned_keys;
 mod services;
 mod services_placement;
@@ -55,6 +59,9 @@ use outages::*;
 use path_jobs::*;
 use paths::*;
 use pauses::*;
+use plock_holders::*;
+use plock_pool::*;
+use plock_service::*;
 use returned_keys::*;
 use services::*;
 use services_placement::*;
@@ -490,6 +497,38 @@ macro_rules! each_directed_scenario {
             g4_fence_goes_on_when_the_qdisk_answers,
             g5_all_nodes_restart_in_turn_without_a_wait,
             g5_disk_fault_or_watchdog_needs_a_reboot,
+            p1_locks_of_a_former_member_last_until_its_fence,
+            p1_nothing_is_served_before_all_have_reported,
+            p1_file_is_shared_only_after_its_recall,
+            p1_request_that_crosses_a_delegation_counts_once,
+            p1_news_of_an_earlier_opening_is_void,
+            p1_lock_that_a_close_overtakes_is_refused,
+            p1_answers_keep_the_order_of_their_requests,
+            p1_requests_for_a_file_start_in_order,
+            p1_downgrade_in_doubt_comes_first,
+            p1_waiting_downgrade_in_doubt_comes_first,
+            p1_downgrade_in_doubt_outlasts_an_unlock_in_doubt,
+            p1_downgrade_with_a_conflict_is_not_repeated,
+            p1_release_in_doubt_is_left_out_of_the_report,
+            p1_frames_of_an_earlier_term_or_incarnation_are_void,
+            p1_dense_worlds_have_one_holder,
+            p2_allowances_fit_into_the_smallest_pool,
+            p2_greedy_user_leaves_room_on_every_node,
+            p2_unused_allowance_is_given_back,
+            p2_owner_and_user_have_caps,
+            p2_requests_of_an_owner_wait_for_each_other,
+            p2_unlock_that_cannot_split_succeeds,
+            p2_unlock_splits_in_a_full_pool,
+            p1_ranges_of_other_owners_conflict,
+            p2_coordinator_without_room_is_silent,
+            p2_usage_ends_with_its_incarnation,
+            fcntl_unused_cost_no_frame,
+            fcntl_cost_two_frames_or_none,
+            fcntl_fill_frames_under_load,
+            fcntl_500_waiters_get_no_error,
+            fcntl_deadlock_is_found_by_its_last_request,
+            fcntl_restarted_wait_gets_no_earlier_answer,
+            fcntl_end_with_their_lockspace,
         }
     };
 }

@@ -17,6 +17,7 @@
 //! | `app` | applications that write while their gate is open |
 //! | `watchdog` | watchdogs, where they fence |
 //! | `kernel` | the lockspaces in the kernels |
+//! | `plocks` | POSIX locks, which only watch the world |
 //! | `services` | services: their resources, their operators and their checkers |
 //! | `nemesis` | injects faults and heals them |
 //! | `accidents`, `copies` | single accidents that must reset nobody; a copy of a running machine |
@@ -64,6 +65,7 @@ mod net;
 mod operators;
 mod outsider;
 mod placing;
+mod plocks;
 mod pr_io;
 mod qdisk_hands;
 mod qdisk_io;
@@ -151,6 +153,7 @@ pub struct World {
     settings: Settings,
     configs: configs::Configs,
     services: services::Services,
+    plocks: plocks::Plocks,
     machines: Vec<Machine>,
     net: Net,
     qdisk: Qdisk,
@@ -260,6 +263,7 @@ impl World {
             checker: Checker::new(settings.clone()),
             configs: configs::Configs::new(&settings, options.seed),
             services: services::Services::new(options.seed),
+            plocks: plocks::Plocks::default(),
             counters: Counters::default(),
             log: Vec::new(),
             recent_lines: VecDeque::new(),
@@ -310,8 +314,10 @@ impl World {
     /// Plays the whole run: faults, healing, and the recovery of all nodes.
     pub fn play(mut self) -> Report {
         let end = self.options.faults_for;
+        self.start_plocks();
         self.run_to(end);
         if self.options.only_safety {
+            self.end_plocks(false);
             return self.finish();
         }
         self.heal();
@@ -324,6 +330,7 @@ impl World {
             let text = self.describe_divergence() + &self.describe_kernels();
             self.checker.fail("L1", self.now, text);
         }
+        self.end_plocks(self.converged());
         self.check_rewound_members();
         self.counters.heal_us = self.now - healed;
         self.check_services_recover();
@@ -423,6 +430,7 @@ impl World {
             self.now = self.now.max(at);
             self.counters.events += 1;
             self.happen(due);
+            self.poll_plocks();
         }
     }
 
