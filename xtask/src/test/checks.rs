@@ -15,7 +15,7 @@ use crate::{apt, paths, process};
 const SEEDS: &str = "300";
 const POLICY_SEEDS: &str = "100";
 /// Each commit plays one of this many shares of the core's mutants. `--full` plays them all.
-const MUTANT_SHARES: u64 = 3;
+const MUTANT_SHARES: u64 = 6;
 /// Models of some seconds; `cargo xtask model` explores them all, and brings the counterexamples back.
 const MODELS: [&str; 12] = [
     "growth: 2",
