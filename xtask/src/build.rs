@@ -95,6 +95,11 @@ pub fn guest() -> Result<PathBuf> {
     static_program("quorate-guest", "guest")
 }
 
+/// Builds the program that makes POSIX locks in guests and says where it is.
+pub fn locker() -> Result<PathBuf> {
+    static_program("quorate-guest", "locker")
+}
+
 fn static_program(package: &str, name: &str) -> Result<PathBuf> {
     // An explicit --target keeps the flags away from build scripts and from plain `cargo test`, whose
     // artifacts lie elsewhere; the same flags in .cargo/config.toml would reach those, too.

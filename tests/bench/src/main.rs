@@ -2,6 +2,7 @@
 
 mod compare;
 mod latency;
+mod locks;
 mod size;
 
 use std::process::ExitCode;
@@ -22,6 +23,7 @@ struct Bench {
 enum Command {
     Compare(compare::Compare),
     Latency(latency::Latency),
+    Locks(locks::Locks),
     Size(size::Size),
     Split(splits::Split),
 }
@@ -30,6 +32,7 @@ fn main() -> ExitCode {
     process::exit_code(match argh::from_env::<Bench>().command {
         Command::Compare(compare) => compare.run(),
         Command::Latency(latency) => latency.run(),
+        Command::Locks(locks) => locks.run(),
         Command::Size(size) => size.run(),
         Command::Split(split) => split.run(),
     })

@@ -77,6 +77,7 @@ const IN_VMS: &[(&str, When, &str)] = &[
     ("vm::debian-with-dracut", Full, "debian --dracut --suite bookworm"),
     ("vm::multipath-debian", Full, "multipath-debian --suite bookworm"),
     ("vm::volumes", Full, "volumes --suite bookworm"),
+    ("vm::locks", Full, "locks --minutes 10"),
     ("vm::setup", Full, "setup --open-iscsi"),
     ("vm::setup-on-debian-12", Full, "setup --suite bookworm"),
     ("vm::setup-mistakes", Full, "setup-mistakes --suite bookworm"),

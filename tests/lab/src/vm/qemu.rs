@@ -309,7 +309,8 @@ impl Vm {
         self.wait_console(end, deadline).with_context(|| format!("after typing `{line}` on {}", self.name))
     }
 
-    fn check_on(&self) -> Result<()> {
+    /// Fails unless QEMU runs.
+    pub fn check_on(&self) -> Result<()> {
         match lock(&self.process).as_mut() {
             Some(process) => process.check_alive(),
             None => bail!("{} is off", self.name),

@@ -8,6 +8,7 @@ mod health;
 mod input;
 mod late_write;
 mod lio;
+pub mod locks;
 mod multipath;
 mod new_disk;
 mod outage;
@@ -228,6 +229,12 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "a shared volume group with GFS2 and OCFS2",
         trials: Vec::new,
         run: volumes::run,
+    },
+    Scenario {
+        name: "locks",
+        what: "POSIX locks of crowds, a greedy user, QEMU and Samba",
+        trials: || names(&locks::TRIALS),
+        run: locks::run,
     },
     Scenario {
         name: "check-disk",

@@ -52,12 +52,15 @@ pub struct Run {
     /// pr only: number of commands (default: 4000)
     #[argh(option, default = "4000")]
     pub commands: u32,
-    /// gfs2 and services-postgres only: duration of the random faults in minutes (default: 15)
+    /// gfs2, services-postgres and locks only: duration of the random faults or of the storm in minutes (default: 15)
     #[argh(option, default = "15")]
     pub minutes: u32,
     /// gfs2 only: lock for the file to which all nodes append, flock (default) or posix (fcntl)
     #[argh(option, default = "Lock::Flock")]
     pub lock: Lock,
+    /// locks only: tolerate pauses of 10 s in place of the default timing, for a busy host
+    #[argh(switch)]
+    pub relaxed: bool,
     /// debian only: make the initramfs with dracut instead of initramfs-tools
     #[argh(switch)]
     pub dracut: bool,

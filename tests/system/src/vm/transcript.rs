@@ -26,14 +26,17 @@ pub fn installing(packages: &str) -> String {
 }
 
 /// Stops at the first line that fails.
-pub fn run(run: &Run, story: &mut Story, mut lab: Lab, steps: &str) -> Result<()> {
-    let done = lab.run(|lab| {
-        steps.split("\n== ").skip(1).try_for_each(|step| {
-            let mut lines = step.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
-            story.step(lines.next().unwrap_or_default(), |story| lines.try_for_each(|line| play(story, lab, line)))
-        })
-    });
+pub fn run(run: &Run, story: &mut Story, mut lab: Lab, text: &str) -> Result<()> {
+    let done = lab.run(|lab| steps(story, lab, text));
     run.finish(&mut lab, done)
+}
+
+/// Plays a transcript in a lab that goes on afterwards.
+pub fn steps(story: &mut Story, lab: &Lab, text: &str) -> Result<()> {
+    text.split("\n== ").skip(1).try_for_each(|step| {
+        let mut lines = step.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+        story.step(lines.next().unwrap_or_default(), |story| lines.try_for_each(|line| play(story, lab, line)))
+    })
 }
 
 fn play(story: &Story, lab: &Lab, line: &str) -> Result<()> {
@@ -53,9 +56,9 @@ fn play(story: &Story, lab: &Lab, line: &str) -> Result<()> {
         (":", "plug") => ids.try_for_each(|id| lab.plug_disk(id, Which::Data)),
         ("?", _) => ids.try_for_each(|id| shell::wait_for(&shell::socket(lab, id), command, DONE_WITHIN)),
         ("#", _) if nodes == "0" => lab.lio()?.shell(command),
-        ("#", _) => run_on(story, lab, ids, command).map(drop),
+        ("#", _) => run_on(lab, ids, command, |printed| story.saw(printed)).map(drop),
         ("=", _) => {
-            let printed = run_on(story, lab, ids, command)?;
+            let printed = run_on(lab, ids, command, |printed| story.saw(printed))?;
             ensure!(printed.iter().all(|text| *text == printed[0]), "`{command}` differs between the nodes");
             Ok(())
         }
@@ -66,12 +69,12 @@ fn play(story: &Story, lab: &Lab, line: &str) -> Result<()> {
 fn reboot(story: &Story, lab: &Lab, mut ids: impl Iterator<Item = u8> + Clone) -> Result<()> {
     // The delay lets the shell answer first.
     let command = "touch /run/old-boot; systemd-run -q --on-active=1 --timer-property=AccuracySec=1ms systemctl reboot";
-    run_on(story, lab, ids.clone(), command)?;
+    run_on(lab, ids.clone(), command, |printed| story.saw(printed))?;
     ids.try_for_each(|id| shell::wait_for(&shell::socket(lab, id), "[ ! -e /run/old-boot ]", DONE_WITHIN))
 }
 
 /// Runs a command on these nodes at the same time. It must succeed on all. Returns their outputs.
-fn run_on(story: &Story, lab: &Lab, ids: impl Iterator<Item = u8>, command: &str) -> Result<Vec<String>> {
+pub fn run_on(lab: &Lab, ids: impl Iterator<Item = u8>, command: &str, show: impl Fn(&str)) -> Result<Vec<String>> {
     std::thread::scope(|scope| {
         let start = |id| {
             let socket = shell::socket(lab, id);
@@ -80,8 +83,8 @@ fn run_on(story: &Story, lab: &Lab, ids: impl Iterator<Item = u8>, command: &str
         let mut outputs = Vec::new();
         for (id, thread) in ids.map(start).collect::<Vec<_>>() {
             let (succeeded, printed) = thread.join().expect("a shell does not panic")?;
-            story.saw(&printed);
-            ensure!(succeeded, "`{command}` failed on node {id}");
+            show(&printed);
+            ensure!(succeeded, "`{command}` failed on node {id}: {}", printed.lines().last().unwrap_or_default());
             outputs.push(printed);
         }
         Ok(outputs)
