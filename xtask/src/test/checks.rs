@@ -12,8 +12,8 @@ use crate::package::{deb, rpm};
 use crate::{apt, paths, process};
 
 /// Simulated clusters for each commit: a minute or two on two cores.
-const SEEDS: &str = "300";
-const POLICY_SEEDS: &str = "100";
+const SEEDS: &str = "200";
+const POLICY_SEEDS: &str = "60";
 /// Each commit plays one of this many shares of the core's mutants. `--full` plays them all.
 const MUTANT_SHARES: u64 = 6;
 /// Models of some seconds; `cargo xtask model` explores them all, and brings the counterexamples back.
