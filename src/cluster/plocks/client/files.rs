@@ -11,7 +11,7 @@ use crate::wire::plocks::Opening;
 /// gets it delegated. It cannot move more often than that.
 const QUIET_MS: u64 = 5_000;
 
-/// Who decides on the locks of a file.
+/// The node that decides on the locks of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     /// The coordinator has not said yet.

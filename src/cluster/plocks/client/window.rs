@@ -24,7 +24,7 @@ pub struct Op {
     pub admitted: Option<usize>,
     /// Another thread has closed the file since, which takes the lock away again.
     pub is_void: bool,
-    /// It is no request of the kernel, but a `Cancel` that ends a deadlock.
+    /// The agent has made this `Cancel` itself, to end a deadlock.
     pub breaks_deadlock: bool,
 }
 
