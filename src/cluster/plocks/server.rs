@@ -138,8 +138,6 @@ impl<M: Memory> Server<M> {
         for node in view.members.without(self.members).iter() {
             let incarnation = view.incarnations.of(node);
             self.states[node.index()] = Member { incarnation, untold: view.members, ..Member::default() };
-            // The others may still know the usage of its last incarnation.
-            self.states.iter_mut().for_each(|state| state.untold.insert(node));
         }
         self.members = view.members;
         if is_used {
