@@ -12,10 +12,11 @@ use crate::base::{Incarnation, Incarnations, NodeSet, Term, View, ViewId};
 use crate::cluster::plocks::WINDOW;
 use crate::cluster::plocks::report::Fault;
 use crate::config::build::Loopback;
-use crate::drv::dlm::plock::{Info, OP_LOCK, OP_UNLOCK};
+use crate::drv::dlm::plock::{FL_CLOSE, Info, OP_LOCK, OP_UNLOCK};
 use crate::wire::Message;
 
 const INCARNATION: Incarnation = Incarnation(1);
+const EINTR: i32 = -4;
 const EAGAIN: i32 = -11;
 
 /// Two nodes at loopback addresses that no other test has.
@@ -42,8 +43,15 @@ impl Kernel {
 
     /// Requests the first byte of a file in lockspace 1.
     fn send(&self, optype: u8, wait: u8, owner: u64) {
-        let info = Info { version: [1, 2, 0], optype, ex: 1, wait, fsid: 1, number: 66, owner, ..Info::new_zeroed() };
-        self.0.send(info.as_bytes()).unwrap();
+        self.write(Info { optype, wait, owner, ..Info::new_zeroed() });
+    }
+
+    fn close(&self, owner: u64) {
+        self.write(Info { optype: OP_UNLOCK, flags: FL_CLOSE, owner, ..Info::new_zeroed() });
+    }
+
+    fn write(&self, info: Info) {
+        self.0.send(Info { version: [1, 2, 0], ex: 1, fsid: 1, number: 66, ..info }.as_bytes()).unwrap();
     }
 
     fn receive(&self) -> Info {
@@ -58,10 +66,13 @@ impl Kernel {
     }
 }
 
-/// Starts both nodes, and lets them hear each other and follow one view.
-fn start(cluster: &Cluster) -> [(Kernel, PlockThread); 2] {
+fn nonce(node: NodeId) -> Nonce {
+    Nonce(node.get().into())
+}
+
+/// Lets both nodes hear each other. Returns each with the orders of a view that the first one coordinates.
+fn meet(cluster: &Cluster) -> [(NodeId, Orders); 2] {
     let (ids, members) = ([0, 1].map(|index| cluster.nodes[index].id), NodeSet(0b11));
-    let nonce = |node: NodeId| Nonce(node.get().into());
     let mut peers = ids.map(|node| Peers::bind(cluster, node, nonce(node)).unwrap());
     let greeting = Message::Greeting { known_incarnation: Incarnation::NONE, seen_ms_ago: None };
     while peers.iter().any(|peers| members.iter().all(|node| peers.contacts(cluster, members).of(node).is_none())) {
@@ -75,13 +86,54 @@ fn start(cluster: &Cluster) -> [(Kernel, PlockThread); 2] {
     let id = ViewId { term: Term { counter: 1, node: Some(ids[0]), incarnation: INCARNATION }, sequence: 1 };
     let view = View { id, members, incarnations: Incarnations([INCARNATION; _]), ..View::of_test() };
     let membership = Membership { incarnation: INCARNATION, view: Some(view), active: true, nodes: 2 };
-    peers.map(|peers| {
-        let (kernel, device) = Kernel::new();
-        let mut thread = PlockThread::start(cluster, peers.me(), nonce(peers.me()), Some(Ok(device))).unwrap();
-        thread.follow(0, &membership, || peers.contacts(cluster, members));
-        assert!(!thread.is_pending());
-        (kernel, thread)
-    })
+    peers.map(|peers| (peers.me(), Orders { membership, contacts: peers.contacts(cluster, members) }))
+}
+
+fn start_node(cluster: &Cluster, (me, orders): (NodeId, Orders)) -> (Kernel, PlockThread) {
+    let (kernel, device) = Kernel::new();
+    let mut thread = PlockThread::start(cluster, me, nonce(me), Some(Ok(device))).unwrap();
+    thread.follow(0, &orders.membership, || orders.contacts);
+    assert!(!thread.is_pending());
+    (kernel, thread)
+}
+
+fn start(cluster: &Cluster) -> [(Kernel, PlockThread); 2] {
+    meet(cluster).map(|node| start_node(cluster, node))
+}
+
+/// A thread that is not started, so that the test makes its turns.
+fn by_hand(cluster: &Cluster, (me, orders): (NodeId, Orders)) -> (Kernel, Thread) {
+    let ((kernel, device), mailbox) = (Kernel::new(), Arc::new(Mailbox::new(cluster.locks).unwrap()));
+    let mut link = Link::new(cluster, me, nonce(me));
+    assert!(link.bind() && mailbox.try_post(&orders));
+    let plocks = Box::new(Plocks::new(me, cluster.locks, false).unwrap());
+    (kernel, Thread::new(plocks, link, Some(Ok(device)), mailbox))
+}
+
+#[test]
+fn a_grant_does_not_overtake_a_close_that_came_after_the_poll() {
+    let cluster = cluster(7);
+    let [coordinator, member] = meet(&cluster);
+    let ((first, _first), (second, mut thread)) = (start_node(&cluster, coordinator), by_hand(&cluster, member));
+    let mut answer = |kernel: &Kernel, polls_device: bool| {
+        let begun = std::time::Instant::now();
+        while rustix::io::ioctl_fionread(&kernel.0).unwrap() == 0 {
+            assert!(begun.elapsed() < Duration::from_secs(60), "no answer");
+            let mut readable = thread.wait(Some(10));
+            readable.device &= polls_device;
+            thread.turn(begun.elapsed().as_millis() as u64, &readable);
+        }
+        kernel.receive().rv
+    };
+    first.send(OP_LOCK, 0, 0);
+    assert_eq!(answer(&first, true), 0);
+    second.send(OP_LOCK, 1, 1);
+    // The answer to a later request shows that the first one waits.
+    second.send(OP_LOCK, 0, 2);
+    assert_eq!(answer(&second, true), EAGAIN);
+    second.close(1);
+    assert_eq!(first.ask(OP_UNLOCK, 0), 0);
+    assert_eq!(answer(&second, false), EINTR);
 }
 
 #[test]
@@ -130,10 +182,8 @@ fn the_main_loop_never_waits_for_the_thread() {
 
 #[test]
 fn requests_wake_the_thread_only_while_it_can_take_them() {
-    let (cluster, (kernel, device)) = (cluster(4), Kernel::new());
-    let (me, mailbox) = (cluster.nodes[0].id, Arc::new(Mailbox::new(cluster.locks).unwrap()));
-    let plocks = Box::new(Plocks::new(me, cluster.locks, false).unwrap());
-    let mut thread = Thread::new(plocks, Link::new(&cluster, me, Nonce(1)), Some(Ok(device)), mailbox);
+    let cluster = cluster(4);
+    let (kernel, mut thread) = by_hand(&cluster, (cluster.nodes[0].id, Orders::NONE));
     // Without a view no request is answered.
     for owner in 0..=WINDOW {
         kernel.send(OP_LOCK, 0, owner as u64);

@@ -16,9 +16,9 @@ use super::users::Users;
 use crate::agent::net::peers::Contacts;
 use crate::agent::worker::WORKER_STACK_BYTES;
 use crate::base::limits::{LOCKSPACES_MAX, NETWORKS_MAX};
-use crate::base::{KERNEL_USER, Plock, PlockRequest};
+use crate::base::{KERNEL_USER, NodeId, Plock, PlockRequest};
 use crate::cluster::plocks::report::{Fault, Report};
-use crate::cluster::plocks::{Membership, Plocks};
+use crate::cluster::plocks::{Kernel, Membership, Plocks};
 use crate::config::Locks;
 use crate::drv::dlm::plock::Device;
 use crate::drv::file_error::FileError;
@@ -216,38 +216,70 @@ impl Thread {
             drop(orders);
             plocks.follow(&membership);
         }
-        let (mut is_unreadable, mut has_read, mut pauses) = (false, false, 0);
-        loop {
-            let device = device.as_ref().filter(|_| readable.device && plocks.has_room());
-            let info = device.and_then(|device| device.take().map_err(|_| is_unreadable = true).ok()?);
-            // This follows the read, because the request may be the first of a new mount.
-            while let Some(lockspace) = mailbox.take_left() {
-                plocks.leave_lockspace(now_ms, lockspace, kernel);
-            }
-            let Some((request, lock)) = info.map(|info| info.request(link.me)) else {
-                let sleepers = plocks.unanswered();
-                if !std::mem::take(&mut has_read) || !plocks.has_room() || sleepers < CROWD || pauses == PAUSES_MAX {
-                    break;
-                }
-                pauses += 1;
-                std::thread::sleep(PAUSE_MAX.min(PAUSE_PER_SLEEPER * sleepers as u32));
-                continue;
-            };
-            has_read = true;
-            let may_add = matches!(request, PlockRequest::Lock { .. } | PlockRequest::Unlock);
-            plocks.request(now_ms, request, &lock, if may_add { users.of(now_ms, lock.pid) } else { KERNEL_USER });
+        let mut intake = Intake { me: link.me, now_ms, device: device.as_ref(), users, mailbox, is_unreadable: false };
+        if readable.device {
+            intake.collect(plocks, kernel);
         }
-        // Frames follow the requests, because a close voids a grant that a frame may bring.
+        intake.leave_lockspaces(plocks, kernel);
         for network in (0..NETWORKS_MAX).filter(|network| readable.networks[*network]) {
-            let take = &mut |from, frame: &_| plocks.receive(now_ms, from, frame, kernel);
+            let take = &mut |from, frame: &_| {
+                // A close voids the grants to its owner. One that is made after this read has followed the grant.
+                intake.drain(plocks, kernel);
+                plocks.receive(now_ms, from, frame, kernel);
+            };
             (0..DATAGRAMS_PER_TURN).all(|_| link.receive(network, take));
         }
+        let is_unreadable = intake.is_unreadable;
         plocks.turn(now_ms, &mut |to, frame| link.send(to, frame), kernel);
         answers.flush(device.as_ref());
         *has_failed |= answers.has_failed;
         if is_unreadable {
             // It would stay readable, and the thread would never sleep.
             (*device, *has_failed) = (None, true);
+        }
+    }
+}
+
+/// Takes the kernel's requests during one turn.
+struct Intake<'a> {
+    me: NodeId,
+    now_ms: u64,
+    device: Option<&'a Device>,
+    users: &'a mut Users,
+    mailbox: &'a Mailbox,
+    is_unreadable: bool,
+}
+
+impl Intake<'_> {
+    /// Like `drain`, but waits for the rest of a crowd.
+    fn collect(&mut self, plocks: &mut Plocks<Mappings>, kernel: Kernel<'_>) {
+        let mut pauses = 0;
+        while self.drain(plocks, kernel) && plocks.has_room() && plocks.unanswered() >= CROWD && pauses < PAUSES_MAX {
+            pauses += 1;
+            std::thread::sleep(PAUSE_MAX.min(PAUSE_PER_SLEEPER * plocks.unanswered() as u32));
+        }
+    }
+
+    /// Takes requests until there is none, or no room. Returns whether there was one.
+    fn drain(&mut self, plocks: &mut Plocks<Mappings>, kernel: Kernel<'_>) -> bool {
+        let mut has_read = false;
+        while let Some(device) = self.device.filter(|_| plocks.has_room())
+            && let Ok(Some(info)) = device.take().inspect_err(|_| self.is_unreadable = true)
+        {
+            // This follows the read, because the request may be the first of a new mount.
+            self.leave_lockspaces(plocks, kernel);
+            let (request, lock) = info.request(self.me);
+            let may_add = matches!(request, PlockRequest::Lock { .. } | PlockRequest::Unlock);
+            let user = if may_add { self.users.of(self.now_ms, lock.pid) } else { KERNEL_USER };
+            plocks.request(self.now_ms, request, &lock, user);
+            has_read = true;
+        }
+        has_read
+    }
+
+    fn leave_lockspaces(&self, plocks: &mut Plocks<Mappings>, kernel: Kernel<'_>) {
+        while let Some(lockspace) = self.mailbox.take_left() {
+            plocks.leave_lockspace(self.now_ms, lockspace, kernel);
         }
     }
 }
