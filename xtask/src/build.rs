@@ -9,7 +9,8 @@ use fs_err as fs;
 
 use crate::{paths, process};
 
-const TRIPLE: &str = "x86_64-unknown-linux-gnu";
+/// The platform of the static binary.
+pub const TRIPLE: &str = "x86_64-unknown-linux-gnu";
 
 const AGENT_AND_GUEST: [&str; 4] = ["--package=quorate", "--package=quorate-guest", "--bin=quorate", "--bin=guest"];
 
@@ -103,9 +104,22 @@ pub fn locker() -> Result<PathBuf> {
 fn static_program(package: &str, name: &str) -> Result<PathBuf> {
     // An explicit --target keeps the flags away from build scripts and from plain `cargo test`, whose
     // artifacts lie elsewhere; the same flags in .cargo/config.toml would reach those, too.
-    let args = ["build", "--quiet", "--release", "--package", package, "--bin", name, "--target", TRIPLE];
-    process::run(cargo(&args).env("RUSTFLAGS", FLAGS))?;
+    let args = ["build", "--quiet", "--locked", "--release", "--package", package, "--bin", name, "--target", TRIPLE];
+    let flags: Vec<String> = FLAGS.split_whitespace().map(String::from).chain(without_local_paths()?).collect();
+    process::run(cargo(&args).env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f")))?;
     Ok(paths::target().join(TRIPLE).join("release").join(name))
+}
+
+/// The options that keep the directories of downloaded crates out of the messages of panics. They name this user's home
+/// and registry, so another machine would build other bytes.
+fn without_local_paths() -> Result<Vec<String>> {
+    let home = std::env::var_os("CARGO_HOME").map(PathBuf::from).or_else(|| Some(std::env::home_dir()?.join(".cargo")));
+    // There is no such directory if the crates are vendored.
+    let Some(sources) = home.map(|home| home.join("registry/src")).filter(|it| it.exists()) else { return Ok(vec![]) };
+    let option = |entry: fs::DirEntry| format!("--remap-path-prefix={}=/crates", entry.path().display());
+    let mut options = fs::read_dir(sources)?.map(|entry| entry.map(option)).collect::<Result<Vec<_>, _>>()?;
+    options.sort();
+    Ok(options)
 }
 
 /// Builds one of the package's integration tests as a static program for the lab's guests, and says where it is.
