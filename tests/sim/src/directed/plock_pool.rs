@@ -1,5 +1,6 @@
 //! P2: all POSIX locks fit into the pool, and no user or node can take all of it.
 
+use quorate::base::Plock;
 use quorate::base::PlockRequest::Unlock;
 use quorate::base::PlockResult::Done;
 use quorate::config::{LOCKS, Locks};
@@ -49,6 +50,14 @@ pub(super) fn p2_owner_and_user_have_caps() {
     let mut bench = Bench::of([Locks { max_per_owner: 16, max_per_user: 24, ..SMALL }; 3], false);
     assert_eq!([1, 2, 3].map(|pid| bench.grabs((2, pid), pid.into()..=pid.into())), [16, 8, 0]);
     bench.gets(TRIES, write((2, 4), 4, 0..=0));
+    bench.finish();
+}
+
+/// An owner whose number a user at its cap has had before is not bound by that cap.
+pub(super) fn p2_next_owner_of_a_number_has_its_own_cap() {
+    let mut bench = Bench::of([Locks { max_per_owner: 16, max_per_user: 24, ..SMALL }; 3], false);
+    assert_eq!([1, 2].map(|pid| bench.grabs((2, pid), pid.into()..=pid.into())), [16, 8]);
+    bench.gets(TRIES, Plock { pid: 3, ..write((2, 2), 3, 0..=0) });
     bench.finish();
 }
 
