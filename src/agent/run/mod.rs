@@ -41,7 +41,7 @@ use super::workload::Workload;
 use super::workload::leaving::Leaving;
 use crate::api::absence;
 use crate::base::trace::Ring;
-use crate::base::{Incarnation, LockspaceError, NodeFailure, NodeId, Nonce, PrKey, Version};
+use crate::base::{Incarnation, LockspaceCommand, LockspaceError, NodeFailure, NodeId, Nonce, PrKey, Version};
 use crate::cluster::event::{Action, Actions, Boot, Event, Score, System};
 use crate::cluster::plocks::report::Report;
 use crate::cluster::trace::Trace;
@@ -413,6 +413,9 @@ impl Agent {
         self.event_log.take_over(&self.log, self.node.departures(), step_ms);
         for action in self.actions.iter() {
             self.machine.apply(step_ms, action, &self.cluster);
+            if let Action::Lockspace { name, command: LockspaceCommand::Leave, .. } = action {
+                self.plocks.iter().for_each(|thread| thread.leave_lockspace(name.id()));
+            }
             self.resources.submit(step_ms, action);
         }
         // The peers send theirs at the same moment. A short wait lets one turn take them all.

@@ -106,6 +106,11 @@ impl PlockThread {
         }
     }
 
+    /// The kernel is leaving a lockspace. It may join it again before `follow_lockspaces` has seen it gone.
+    pub fn leave_lockspace(&self, id: u32) {
+        self.mailbox.post_left(id);
+    }
+
     /// Takes the thread's latest report, if it is available. Calls `log` with the notices that are due.
     pub fn collect(&mut self, now_ms: u64, report: &mut Report, log: &mut dyn FnMut(Notice)) {
         self.mailbox.try_collect(report);
