@@ -12,13 +12,13 @@ use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 
 use super::answers::Answers;
 use super::link::Link;
-use super::users::Users;
+use super::users::{Caller, Users};
 use crate::agent::net::peers::Contacts;
 use crate::agent::worker::WORKER_STACK_BYTES;
 use crate::base::limits::{LOCKSPACES_MAX, NETWORKS_MAX};
-use crate::base::{KERNEL_USER, NodeId, Plock, PlockRequest};
+use crate::base::{NodeId, Plock, PlockRequest, PlockResult};
 use crate::cluster::plocks::report::{Fault, Report};
-use crate::cluster::plocks::{Kernel, Membership, Plocks};
+use crate::cluster::plocks::{Membership, Plocks};
 use crate::config::Locks;
 use crate::drv::dlm::plock::Device;
 use crate::drv::file_error::FileError;
@@ -207,7 +207,6 @@ impl Thread {
 
     pub fn turn(&mut self, now_ms: u64, readable: &Readable) {
         let Thread { plocks, link, device, has_failed, answers, users, mailbox } = self;
-        let kernel = &mut |request, lock: &Plock, result| answers.push(device.as_ref(), request, lock, result);
         if readable.bell {
             let _ = rustix::io::read(&mailbox.bell, &mut [0; 8]);
             let orders = mailbox.orders.lock().unwrap_or_else(PoisonError::into_inner);
@@ -216,21 +215,22 @@ impl Thread {
             drop(orders);
             plocks.follow(&membership);
         }
-        let mut intake = Intake { me: link.me, now_ms, device: device.as_ref(), users, mailbox, is_unreadable: false };
+        let mut kernel =
+            KernelSide { me: link.me, now_ms, device: device.as_ref(), users, answers, mailbox, is_unreadable: false };
         if readable.device {
-            intake.collect(plocks, kernel);
+            kernel.collect(plocks);
         }
-        intake.leave_lockspaces(plocks, kernel);
+        kernel.leave_lockspaces(plocks);
         for network in (0..NETWORKS_MAX).filter(|network| readable.networks[*network]) {
             let take = &mut |from, frame: &_| {
-                // A close voids the grants to its owner. One that is made after this read has followed the grant.
-                intake.drain(plocks, kernel);
-                plocks.receive(now_ms, from, frame, kernel);
+                // A close voids the grants to its owner, so one that has been made by now must come first.
+                kernel.drain(plocks);
+                plocks.receive(now_ms, from, frame, &mut kernel.answerer());
             };
             (0..DATAGRAMS_PER_TURN).all(|_| link.receive(network, take));
         }
-        let is_unreadable = intake.is_unreadable;
-        plocks.turn(now_ms, &mut |to, frame| link.send(to, frame), kernel);
+        plocks.turn(now_ms, &mut |to, frame| link.send(to, frame), &mut kernel.answerer());
+        let is_unreadable = kernel.is_unreadable;
         answers.flush(device.as_ref());
         *has_failed |= answers.has_failed;
         if is_unreadable {
@@ -240,46 +240,54 @@ impl Thread {
     }
 }
 
-/// Takes the kernel's requests during one turn.
-struct Intake<'a> {
+/// Takes the kernel's requests during one turn, and queues their answers.
+struct KernelSide<'a> {
     me: NodeId,
     now_ms: u64,
     device: Option<&'a Device>,
     users: &'a mut Users,
+    answers: &'a mut Answers,
     mailbox: &'a Mailbox,
     is_unreadable: bool,
 }
 
-impl Intake<'_> {
+impl KernelSide<'_> {
+    fn answerer(&mut self) -> impl FnMut(PlockRequest, &Plock, PlockResult) {
+        |request, lock, result| self.answers.push(self.device, request, lock, result)
+    }
+
     /// Like `drain`, but waits for the rest of a crowd.
-    fn collect(&mut self, plocks: &mut Plocks<Mappings>, kernel: Kernel<'_>) {
+    fn collect(&mut self, plocks: &mut Plocks<Mappings>) {
         let mut pauses = 0;
-        while self.drain(plocks, kernel) && plocks.has_room() && plocks.unanswered() >= CROWD && pauses < PAUSES_MAX {
+        while self.drain(plocks) && plocks.has_room() && plocks.unanswered() >= CROWD && pauses < PAUSES_MAX {
             pauses += 1;
             std::thread::sleep(PAUSE_MAX.min(PAUSE_PER_SLEEPER * plocks.unanswered() as u32));
         }
     }
 
     /// Takes requests until there is none, or no room. Returns whether there was one.
-    fn drain(&mut self, plocks: &mut Plocks<Mappings>, kernel: Kernel<'_>) -> bool {
+    fn drain(&mut self, plocks: &mut Plocks<Mappings>) -> bool {
         let mut has_read = false;
         while let Some(device) = self.device.filter(|_| plocks.has_room())
             && let Ok(Some(info)) = device.take().inspect_err(|_| self.is_unreadable = true)
         {
             // This follows the read, because the request may be the first of a new mount.
-            self.leave_lockspaces(plocks, kernel);
-            let (request, lock) = info.request(self.me);
+            self.leave_lockspaces(plocks);
+            let (mut request, lock) = info.request(self.me);
             let may_add = matches!(request, PlockRequest::Lock { .. } | PlockRequest::Unlock);
-            let user = if may_add { self.users.of(self.now_ms, lock.pid) } else { KERNEL_USER };
-            plocks.request(self.now_ms, request, &lock, user);
+            let caller = if may_add { self.users.of(self.now_ms, lock.pid) } else { Caller::Unknown };
+            if caller == Caller::NfsServer && request == (PlockRequest::Lock { waits: true }) {
+                request = self.answers.without_wait(&lock);
+            }
+            plocks.request(self.now_ms, request, &lock, caller.user());
             has_read = true;
         }
         has_read
     }
 
-    fn leave_lockspaces(&self, plocks: &mut Plocks<Mappings>, kernel: Kernel<'_>) {
+    fn leave_lockspaces(&mut self, plocks: &mut Plocks<Mappings>) {
         while let Some(lockspace) = self.mailbox.take_left() {
-            plocks.leave_lockspace(self.now_ms, lockspace, kernel);
+            plocks.leave_lockspace(self.now_ms, lockspace, &mut self.answerer());
         }
     }
 }
