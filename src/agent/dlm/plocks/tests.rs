@@ -198,6 +198,9 @@ fn notices_of_a_kind_are_logged_ever_more_rarely() {
     let cluster = cluster(5);
     let mut thread = PlockThread::start(&cluster, cluster.nodes[0].id, Nonce(1), None).unwrap();
     let (mut report, mut logged) = (Report::new(cluster.locks), Vec::new());
+    // The thread's own report must not replace this one.
+    let mailbox = Arc::clone(&thread.mailbox);
+    let _held = mailbox.report.lock().unwrap();
     for second in 0..200_000 {
         if second < 200 || (150_000..150_100).contains(&second) {
             report.notices.add(Notice::Deadlock { pid: second, inode: 1 });
