@@ -6,7 +6,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use quorate::base::limits::FRAME_BYTES_MAX;
 use quorate::base::{ClusterId, ConfigStamp, Incarnation, NodeId, NodeSet, Nonce};
 use quorate::wire::envelope::{HEAD_BYTES, TAG_BYTES};
-use quorate::wire::{Envelope, Key, Keys, Message, Opened, Verifier, seal};
+use quorate::wire::{Envelope, Key, Keys, Message, Opened, Verifier, plocks, seal};
 
 use crate::input::Input;
 use crate::values::{self, CLUSTER, node_id};
@@ -27,6 +27,8 @@ pub fn frame(bytes: &[u8]) {
     let Some((&SCRIPT, script)) = bytes.split_first() else {
         receiver.open(bytes);
         receiver.open(&signed(&KEY, bytes));
+        open_locks(bytes);
+        open_locks(&signed(&KEY, bytes));
         return;
     };
     let mut input = Input::new(script);
@@ -69,6 +71,22 @@ pub fn frame(bytes: &[u8]) {
                 assert!(receiver.open(&cut).is_none(), "a truncated frame was accepted");
             }
         }
+    }
+}
+
+/// Passes a datagram to the port of POSIX locks. The envelope is that of their golden frames.
+fn open_locks(datagram: &[u8]) {
+    let (from, to, incarnation, nonce) = (node_id(2), node_id(ME), Incarnation(70), Nonce(0x2222));
+    let envelope = Envelope { cluster: CLUSTER, from, to, incarnation, nonce, to_nonce: MY_NONCE, sequence: 0 };
+    let (key, mut again) = (Key::new(&KEY), [0; FRAME_BYTES_MAX]);
+    let Some(frame) = plocks::open([&key].into_iter(), &envelope, datagram) else { return };
+    let (body, _) = datagram.split_at(datagram.len() - TAG_BYTES);
+    assert_eq!(signed(&KEY, body), datagram, "a frame of locks without a valid tag was accepted");
+    // The agent never reads a longer datagram whole.
+    if datagram.len() <= FRAME_BYTES_MAX {
+        let length = plocks::seal(&key, &envelope, &frame, &mut again).expect("it has fitted before");
+        assert_eq!(again[..HEAD_BYTES], body[..HEAD_BYTES], "a frame of locks with another envelope was accepted");
+        assert_eq!(plocks::open([&key].into_iter(), &envelope, &again[..length]), Some(frame));
     }
 }
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use quorate::base::limits::BLOB_BYTES_MAX;
 use quorate::config::blob;
 use quorate::config::schema::text;
+use quorate::wire::envelope::TAG_BYTES;
 
 use crate::frame::SCRIPT;
 use crate::values::SERVICES;
@@ -22,6 +23,8 @@ pub fn seeds(target: &str) -> Vec<Seed> {
     match target {
         "frame" => {
             let mut seeds = golden("frame-", |bytes| bytes);
+            // Without the tag, which the target adds, so that mutations reach the items.
+            seeds.extend(golden("plocks-", |bytes| bytes[..bytes.len() - TAG_BYTES].to_vec()));
             seeds.push((String::from("script"), [&[SCRIPT][..], &ramp(200)].concat()));
             seeds
         }
