@@ -59,7 +59,8 @@ impl Locks {
     pub fn run(self) -> Result<()> {
         ensure!(self.rounds > 0, "--rounds must be at least 1");
         // corosync's token has ten seconds too.
-        let run = Run::from_args(&["run"], &["locks", "--relaxed"]).map_err(|exit| anyhow!(exit.output))?;
+        let run = Run::from_args(&["run"], &["locks", "--relaxed", "--suite", "bookworm"])
+            .map_err(|exit| anyhow!(exit.output))?;
         let mut table = Table::default();
         let done = Cluster::with(&run, &mut Story::begin(), |story, cluster| {
             (0..self.rounds * STACKS.len()).try_for_each(|turn| {

@@ -77,7 +77,9 @@ const IN_VMS: &[(&str, When, &str)] = &[
     ("vm::debian-with-dracut", Full, "debian --dracut --suite bookworm"),
     ("vm::multipath-debian", Full, "multipath-debian --suite bookworm"),
     ("vm::volumes", Full, "volumes --suite bookworm"),
-    ("vm::locks", Full, "locks --minutes 10"),
+    ("vm::locks", Full, "locks --minutes 10 --suite bookworm"),
+    // Its kernel cancels a wait, and passes those of NFS clients on. It takes minutes to boot.
+    ("vm::locks-on-debian-13", Full, "locks --only signals --only nfs"),
     ("vm::setup", Full, "setup --open-iscsi"),
     ("vm::setup-on-debian-12", Full, "setup --suite bookworm"),
     ("vm::setup-mistakes", Full, "setup-mistakes --suite bookworm"),

@@ -20,7 +20,8 @@ const USAGE: &str = "usage:
     locker crowd PROCESSES NODE DIRECTORY
     locker hold read|write PROCESSES LOCKS_PER_FILE FILE...
     locker probe PROCESSES LOCKS_PER_FILE FILE...
-    locker rate lock|test PROCESSES FILE";
+    locker rate lock|test PROCESSES FILE
+    locker wait FILE";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -42,6 +43,7 @@ fn run(args: &[&str]) -> io::Result<()> {
         }
         ["probe", processes, each, files @ ..] => many::probe(number(processes)?, number(each)?, files),
         ["rate", call @ ("lock" | "test"), processes, file] => rate::run(*call == "test", number(processes)?, file),
+        ["wait", file] => sys::fcntl(&open(file)?, libc::F_SETLKW, libc::F_WRLCK, 0).map(drop),
         _ => Err(io::Error::other(USAGE)),
     }
 }

@@ -232,7 +232,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "locks",
-        what: "POSIX locks of crowds, a greedy user, QEMU and Samba",
+        what: "POSIX locks of crowds, a greedy user, QEMU, Samba and NFS",
         trials: || names(&locks::TRIALS),
         run: locks::run,
     },

@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 use fs_err as fs;
 use quorate_lab::config::Config;
 use quorate_lab::story::Story;
-use quorate_lab::vm::distro::{Installed, SERVERS_SUITE, Tree};
+use quorate_lab::vm::distro::{Installed, Tree};
 use quorate_lab::vm::lab::{Lab, LabOptions};
 use xtask::board::Board;
 use xtask::build;
@@ -16,7 +16,8 @@ pub const NODES: [u8; 3] = [1, 2, 3];
 
 const BOARD: &str = "debian";
 const DATA_BYTES: u64 = 512 << 20;
-const PACKAGES: &str = "ocfs2-tools sqlite3 qemu-utils qemu-system-common samba ctdb cifs-utils corosync procps jq";
+const PACKAGES: &str = "ocfs2-tools sqlite3 qemu-utils qemu-system-common samba ctdb cifs-utils nfs-kernel-server \
+                        corosync procps jq fdisk";
 /// Three busy systems under emulation are paused for seconds if the host has other work.
 const RELAXED: &str = "
 [timing]
@@ -45,7 +46,7 @@ impl Cluster<'_> {
         // With the key of the examples no node would be healthy.
         config.cluster.key = [7; 32];
         let files = RunDir::create()?;
-        let installed = Some(story.step("install Debian and the package", |_| install(&config, &files))?);
+        let installed = Some(story.step("install Debian and the package", |_| install(&run.suite, &config, &files))?);
         let options = run.options(3, Some(config));
         let mut lab = Lab::prepare(&LabOptions { board: BOARD.into(), data_bytes: DATA_BYTES, installed, ..options })?;
         let done = lab.run(|lab| {
@@ -81,9 +82,9 @@ impl Cluster<'_> {
     }
 }
 
-fn install(config: &Config, files: &RunDir) -> Result<Installed> {
+fn install(suite: &str, config: &Config, files: &RunDir) -> Result<Installed> {
     let script = transcript::installing(PACKAGES) + include_str!("install.sh");
-    let tree = Tree::with_second_shell(SERVERS_SUITE, "locks", &script, files)?;
+    let tree = Tree::with_second_shell(suite, "file-servers", &script, files)?;
     FILES.into_iter().try_for_each(|(path, mode, text)| tree.add_file(path, mode, text))?;
     tree.add_file("usr/local/bin/locker", 0o755, fs::read(build::locker()?)?)?;
     tree.run("mkdir /gfs2 /ocfs2 && head -c 256 /dev/urandom >/etc/corosync/authkey")?;

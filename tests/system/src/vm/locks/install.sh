@@ -1,5 +1,5 @@
 # The steps start the servers that they need.
-systemctl disable smbd nmbd ctdb corosync o2cb ocfs2
+systemctl disable smbd nmbd ctdb nfs-server corosync o2cb ocfs2
 systemctl mask samba-ad-dc
 # Our package conflicts with dlm-controld, which is therefore only unpacked.
 apt-get download dlm-controld

@@ -5,20 +5,15 @@ set -e
 disk=$(echo /sys/bus/scsi/devices/*:0:0:0/block/*)
 disk=/dev/${disk##*/}
 
-# The disk has no partition table, so each kernel is told where the two file systems lie.
-partition() {
-	[ -b "${disk}1" ] || addpart "$disk" 1 2048 786432
-	[ -b "${disk}2" ] || addpart "$disk" 2 788480 258048
-}
-
 make_file_systems() {
-	partition
+	printf '2048,786432\n788480,258048\n' | sfdisk -q "$disk"
+	udevadm settle
 	mkfs.gfs2 -q -O -K -p lock_dlm -t trio:locks -j 3 -J 16 -r 64 "${disk}1"
 	mkfs.ocfs2 -q --nodiscard --cluster-stack=pcmk --cluster-name=trio -N 3 -b 4K -J size=4M "${disk}2"
 }
 
 mount_gfs2() {
-	partition
+	[ -b "${disk}2" ] || { blockdev --flushbufs "$disk" && partx --add "$disk"; }
 	mountpoint -q /gfs2 || mount -t gfs2 -o noatime "${disk}1" /gfs2
 }
 
@@ -111,6 +106,18 @@ close_images() {
 ping_pong_rate() {
 	timeout 3.7 ping_pong "ping-pong-$1" $(($1 + 1)) | tr '\r' '\n' |
 		awk '/locks.sec/ && seen++ { sum += $1 } END { if (seen < 2) exit 1; print sum / (seen - 1) }'
+}
+
+# Succeeds if this many processes of this node wait for a lock.
+waiters() {
+	quorate plocks --json | jq -e --argjson count "$1" \
+		'[.node as $me | .locks[] | select(.waits and .node == $me)] | length == $count'
+}
+
+export_by_nfs() {
+	printf '[nfsd]\nvers3 = n\ngrace-time = 10\nlease-time = 10\n' >/etc/nfs.conf.d/lab.conf
+	echo "$1 *(rw,no_root_squash,no_subtree_check,fsid=0)" >/etc/exports
+	systemctl start nfs-server
 }
 
 start_ctdb() {

@@ -14,10 +14,12 @@ pub use cluster::{Cluster, NODES};
 type Transcripts = fn(&Run) -> Vec<String>;
 
 /// Those that kill a node come last, because the next transcript has to wait for its boot.
-pub const TRIALS: [(&str, Transcripts); 6] = [
+pub const TRIALS: [(&str, Transcripts); 8] = [
     ("storm", |run| vec![storm(run.minutes)]),
     ("greedy", |_| vec![include_str!("greedy.txt").into()]),
     ("images", |_| vec![include_str!("images.txt").into()]),
+    ("signals", |_| vec![include_str!("signals.txt").into()]),
+    ("nfs", |_| vec![include_str!("nfs.txt").into()]),
     ("crowd", |_| vec![include_str!("idle.txt").into(), crowd("gfs2")]),
     ("crowd-ocfs2", |_| vec![crowd("ocfs2")]),
     ("samba", |_| vec![include_str!("samba.txt").into()]),
