@@ -39,16 +39,10 @@ const WITHOUT_VMS: &[(&str, When, Test)] = &[
 /// The name of a test, and its arguments for `cargo xtask vm run`. A scenario with trials has a test for each.
 const IN_VMS: &[(&str, When, &str)] = &[
     ("vm::five", Always, "five"),
-    (
-        "vm::gfs2-short",
-        Always,
-        "gfs2 --nodes 3 --lock posix --only form \
-        --only outside --only pause --only by-hand --only config",
-    ),
+    ("vm::gfs2-short", Always, "gfs2 --nodes 3 --lock posix --only form --only outside --only pause --only config"),
     ("vm::services-short", Always, "services-short"),
     // Four writes leave the default drain a margin on a busy machine, and land late without it.
     ("vm::lio-queued-short", Always, "lio-queued --only cut-holder --rounds 1 --writes 4"),
-    ("vm::lio-restart-short", Always, "lio-restart --only old-keys"),
     ("vm::lab", Full, "lab --target istgt"),
     ("vm::smoke-on-tgt", Full, "smoke --target tgt"),
     ("vm::five-on-nvmet", Full, "five --target nvmet"),

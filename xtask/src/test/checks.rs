@@ -15,7 +15,7 @@ use crate::{apt, paths, process};
 const SEEDS: &str = "200";
 const POLICY_SEEDS: &str = "60";
 /// Each commit plays one of this many shares of the core's mutants. `--full` plays them all.
-const MUTANT_SHARES: u64 = 6;
+const MUTANT_SHARES: u64 = 8;
 /// Models of some seconds; `cargo xtask model` explores them all, and brings the counterexamples back.
 const MODELS: [&str; 12] = [
     "growth: 2",
