@@ -76,7 +76,9 @@ impl Vm {
         let mut vm = Self::bare(name, board, accelerator, run);
         vm.add(&["-kernel", &kernel.vmlinux.display().to_string()]);
         vm.add(&["-initrd", &initrd.display().to_string()]);
-        vm.add(&["-append", &board.command_line(args)]);
+        // They protect nothing here, and cost seconds under emulation.
+        let args = [&["mitigations=off".into()], args].concat();
+        vm.add(&["-append", &board.command_line(&args)]);
         vm
     }
 
