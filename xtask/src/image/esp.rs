@@ -19,7 +19,7 @@ const MIB: usize = 1 << 20;
 const MARGIN_BYTES: usize = MIB;
 /// A FAT32 has at least 65525 clusters, and firmware need not support the smaller variants.
 const ESP_BYTES_MIN: usize = 64 * MIB;
-/// Lockspace for the tables and directories of the FAT, and for files that are added by hand.
+/// Space for the tables and directories of the FAT, and for files that are added by hand.
 const ESP_SPARE_BYTES: usize = 8 * MIB;
 
 /// A path with slashes, and the contents.

@@ -8,7 +8,7 @@ pub mod cpio;
 mod esp;
 pub mod extras;
 pub mod kernel;
-mod uki;
+pub(crate) mod uki;
 mod vhdx;
 
 use std::path::{Path, PathBuf};
@@ -160,12 +160,12 @@ impl Bake<'_> {
     /// Builds the binary and writes an initramfs that contains the configuration.
     pub fn initramfs(&self, out: &Path) -> Result<()> {
         check_format(self.board, Format::Initramfs)?;
-        self.archive(Some(self.blob))?.write(out, self.board.image.compression)
+        create_private(out)?;
+        self.contents().archive(Some(self.blob))?.write(out, self.board.image.compression)
     }
 
-    /// Builds the binary, writes an image for firmware, and verifies it by reading it back.
+    /// Writes an image for firmware. The configuration is in it, or else in a file beside it.
     pub fn bootable(&self, format: Format, out: &Path, with_config: bool) -> Result<()> {
-        check_format(self.board, format)?;
         // Firmware passes on the command line in the image, which is the same for all nodes.
         if let Some(node) = self.cluster.nodes.iter().find(|node| node.mac.is_none()) {
             bail!(
@@ -173,22 +173,54 @@ impl Bake<'_> {
                 node.id
             );
         }
+        let is_inside = with_config && format != Format::Uki;
+        self.contents().bootable(format, out, is_inside.then_some(self.blob))?;
+        if !is_inside {
+            let beside = extra_dir(out).join(CREDENTIAL);
+            create_private(&beside)?;
+            fs::write(&beside, self.blob)?;
+            println!("config:    {}", beside.display());
+        }
+        Ok(())
+    }
+
+    fn contents(&self) -> Contents<'_> {
+        Contents { board: self.board, kernel: self.kernel, extras: self.extras }
+    }
+}
+
+/// Creates an empty file that only its owner can read, for something that contains the cluster key.
+fn create_private(path: &Path) -> Result<()> {
+    let directory = path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    fs::create_dir_all(directory)?;
+    // A temporary file has that mode, and replaces one that somebody may have open.
+    tempfile::NamedTempFile::new_in(directory)?.persist(path)?;
+    Ok(())
+}
+
+/// The ingredients that are the same for every cluster.
+pub struct Contents<'a> {
+    pub board: &'a Board,
+    pub kernel: &'a Kernel,
+    pub extras: &'a Extras,
+}
+
+impl Contents<'_> {
+    /// Builds the binary, writes an image for firmware, and verifies it by reading it back. Only a disk has room for a
+    /// compiled configuration.
+    pub fn bootable(&self, format: Format, out: &Path, config: Option<&[u8]>) -> Result<()> {
+        check_format(self.board, format)?;
         let initramfs = self.archive(None)?.pack(self.board.image.compression)?;
         let image = uki::build(&self.board.command_line(&[]), &initramfs, &fs::read(&self.kernel.bzimage)?)?;
-        let dir = extra_dir(Path::new(BOOT)).join(CREDENTIAL);
-        let dir = dir.to_string_lossy();
+        let credential = extra_dir(Path::new(BOOT)).join(CREDENTIAL);
+        let credential = credential.to_string_lossy();
         let mut files: Vec<esp::File<'_>> = vec![(BOOT, &image)];
-        if with_config {
-            files.push((&dir, self.blob));
+        if let Some(config) = config {
+            files.push((&credential, config));
+            create_private(out)?;
         }
         if let Some(directory) = out.parent() {
             fs::create_dir_all(directory)?;
-        }
-        if format == Format::Uki || !with_config {
-            let dir = extra_dir(out);
-            fs::create_dir_all(&dir)?;
-            fs::write(dir.join(CREDENTIAL), self.blob)?;
-            println!("config:    {}", dir.join(CREDENTIAL).display());
         }
         match format {
             Format::Uki => Ok(fs::write(out, &image)?),
@@ -248,6 +280,15 @@ mod tests {
         let error = check_format(&board, Format::Vhdx).unwrap_err().to_string();
         assert_eq!(error, "the board does not support the image format `vhdx`, only initramfs");
         assert!(check_format(&Board::load("hyperv-gen2").unwrap(), Format::Vhdx).is_ok());
+    }
+
+    #[test]
+    fn only_its_owner_can_read_a_file_with_the_key() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("image");
+        fs::write(&path, "an earlier image").unwrap();
+        create_private(&path).and_then(|()| Ok(fs::write(&path, "the key")?)).unwrap();
+        assert_eq!(std::os::unix::fs::MetadataExt::mode(&fs::metadata(&path).unwrap()) & 0o777, 0o600);
     }
 
     #[test]

@@ -29,9 +29,14 @@ const PAGE_BYTES: u32 = 4096;
 /// A name of up to eight bytes, and the contents.
 pub type Section<'a> = (&'a str, &'a [u8]);
 
+/// The stub, which is downloaded once.
+pub fn stub_file() -> Result<std::path::PathBuf> {
+    Ok(apt::unpack(PACKAGE, &[PACKAGE])?.join(STUB))
+}
+
 /// Builds the image from a command line, an initramfs and a kernel.
 pub fn build(command_line: &str, initramfs: &[u8], kernel: &[u8]) -> Result<Vec<u8>> {
-    let stub = fs::read(apt::unpack(PACKAGE, &[PACKAGE])?.join(STUB))?;
+    let stub = fs::read(stub_file()?)?;
     let sections = [(".cmdline", command_line.as_bytes()), (".initrd", initramfs), (".linux", kernel)];
     let image = add(&stub, &sections).with_context(|| format!("{STUB} of {PACKAGE}"))?;
     for (name, contents) in sections {
