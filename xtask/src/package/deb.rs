@@ -11,7 +11,7 @@ use argh::FromArgs;
 use fs_err as fs;
 use quorate::cli::rhcs;
 
-use super::manual;
+use super::{changelog, manual};
 use crate::{apt, build, paths, process};
 
 /// Build the Debian packages quorate and cockpit-quorate, and list their contents.
@@ -43,7 +43,7 @@ impl Deb {
 }
 
 /// Builds the binary and both packages. Returns their paths.
-pub(super) fn both(dir: &Path) -> Result<[PathBuf; 2]> {
+pub fn both(dir: &Path) -> Result<[PathBuf; 2]> {
     let path = |name: &str, machine: &str| dir.join(format!("{name}_{}_{machine}.deb", env!("CARGO_PKG_VERSION")));
     let (agent, page) = (path("quorate", "amd64"), path("cockpit-quorate", "all"));
     write(&build::binary()?, &agent)?;
@@ -88,9 +88,10 @@ fn pack(name: &str, source: &str, out: &Path, add: impl FnOnce(&Path) -> Result<
     copy(&dist.join(source).join("DEBIAN"), &tree.join("DEBIAN"))?;
     add(&tree)?;
     let docs = tree.join("usr/share/doc").join(name);
-    for file in ["copyright", "changelog"] {
-        put(&dist.join(file), &docs.join(file), 0o644)?;
-    }
+    let changes = scratch.path().join("changelog");
+    fs::write(&changes, changelog::debian()?)?;
+    put(&changes, &docs.join("changelog"), 0o644)?;
+    put(&dist.join("copyright"), &docs.join("copyright"), 0o644)?;
     process::output(Command::new("gzip").args(["-9", "--no-name"]).arg(docs.join("changelog")))?;
     let sums = "umask 022; find usr -type f -print0 | LC_ALL=C sort -z | xargs -0 md5sum >DEBIAN/md5sums";
     process::output(Command::new("sh").args(["-c", sums]).current_dir(&tree))?;
@@ -181,8 +182,6 @@ mod tests {
         let control = String::from_utf8_lossy(&control);
         assert!(control.contains(&format!("Version: {}\n", env!("CARGO_PKG_VERSION"))), "{control}");
         assert!(!control.contains("@KIB@"), "{control}");
-        let changelog = fs::read_to_string(paths::workspace().join("dist/changelog")).unwrap();
-        assert!(changelog.starts_with(&format!("quorate ({})", env!("CARGO_PKG_VERSION"))), "{changelog}");
     }
 
     /// Files that run as root during boot must be valid shell scripts.

@@ -1,5 +1,6 @@
 //! The Debian packages, and the manual pages in them.
 
+mod changelog;
 pub mod deb;
 pub mod manual;
 pub mod rpm;

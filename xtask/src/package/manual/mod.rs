@@ -16,11 +16,9 @@ use quorate::cli::command::Arguments;
 use quorate::cli::help::CHAPTERS;
 use quorate::cli::rhcs;
 
+use super::changelog;
 use crate::paths;
 use mdoc::{Page, argument};
-
-/// Date of the pages. It is fixed, so that the same sources produce the same bytes.
-const DATE: &str = "November 28, 2026";
 
 /// Write the manual pages (quorate.8, quorate.toml.5) and the completions for bash, zsh and fish.
 #[derive(FromArgs)]
@@ -110,7 +108,7 @@ impl Commands {
 /// quorate(8)
 fn command_page(commands: &Commands) -> Result<String> {
     let purpose = "membership, quorum and SCSI-3 fencing for a cluster on shared disks";
-    let mut page = Page::new(DATE, ("quorate", 8), purpose);
+    let mut page = Page::new(&changelog::date()?, ("quorate", 8), purpose);
     page.section("SYNOPSIS");
     page.line(".Nm\n.Ar command\n.Op Ar argument ...");
     page.section("DESCRIPTION");
@@ -307,7 +305,7 @@ fn configuration() -> Result<String> {
 /// keys.
 fn configuration_page() -> Result<String> {
     let document = configuration()?;
-    let mut page = Page::new(DATE, ("quorate.toml", 5), "quorate cluster configuration file");
+    let mut page = Page::new(&changelog::date()?, ("quorate.toml", 5), "quorate cluster configuration file");
     page.section("DESCRIPTION");
     for paragraph in [
         "One TOML file describes a cluster, and is the same for all its nodes. `quorate config check` checks it, and \
