@@ -46,6 +46,12 @@ fn shipped_configurations_are_accepted_and_survive_encoding() {
     assert!(seen >= 8);
 }
 
+#[test]
+fn a_compiled_configuration_has_golden_bytes() {
+    let cluster = check(include_str!("../../data/samples/pinned.toml")).unwrap();
+    crate::support::samples::golden("config-compiled", blob::encode(&cluster, &mut [0; BLOB_BYTES_MAX]).unwrap());
+}
+
 /// The comments in these files state the votes.
 #[test]
 fn shipped_configurations_have_the_votes_in_their_comments() {

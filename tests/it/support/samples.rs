@@ -168,9 +168,14 @@ impl Noise {
     }
 }
 
-/// Compares bytes with tests/data/golden/`name`.hex. If a format has changed, its version must change too.
+/// Compares bytes with tests/data/golden/`name`.hex. A released format never changes, so `REWRITE=1` only
+/// writes a file that is missing.
 pub fn golden(name: &str, bytes: &[u8]) {
-    text::golden(&format!("{name}.hex"), &hex(bytes));
+    let (name, text) = (format!("{name}.hex"), hex(bytes));
+    match std::fs::read_to_string(format!("tests/data/golden/{name}")) {
+        Ok(pinned) => assert!(pinned == text, "{name} has other bytes; see docs/internals/formats.md:\n{text}"),
+        Err(_) => text::golden(&name, &text),
+    }
 }
 
 /// Each line has an offset and sixteen bytes. Lines of zeros are omitted. The last line is the length.

@@ -28,6 +28,7 @@ const WITHOUT_VMS: &[(&str, When, Test)] = &[
     ("local::play", Always, local::play::run),
     ("local::split-short", Always, || local::splits(3)),
     ("local::split", Full, || local::splits(40)),
+    ("local::releases", Full, local::releases::run),
     ("containers::acceptance", Full, containers::acceptance),
     ("containers::package", Full, containers::package),
     ("containers::web", Full, containers::web),

@@ -22,7 +22,8 @@ pub struct Agent {
     pub id: u8,
     pub socket: Socket,
     pub log: PathBuf,
-    binary: PathBuf,
+    /// The program of its next start.
+    pub binary: PathBuf,
     arguments: Vec<String>,
     /// Variables for its workload.
     pub environment: Vec<(&'static str, PathBuf)>,

@@ -2,6 +2,7 @@
 
 pub mod apply;
 pub mod play;
+pub mod releases;
 
 #[cfg(test)]
 mod by_hand;
