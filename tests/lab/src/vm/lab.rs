@@ -60,6 +60,8 @@ pub struct LabOptions {
     pub installed: Option<Installed>,
     /// QEMU attaches no disk to that system. It has a card that leads to the target, and logs in by itself.
     pub own_initiator: bool,
+    /// That initiator finds a second empty LUN, of twice the size.
+    pub second_lun: bool,
     /// Each node has a second card on its port of the switch.
     pub two_cards: bool,
     /// Each node has an ACPI ERST, whose records survive a reset and not a loss of power.
@@ -82,6 +84,7 @@ impl Default for LabOptions {
             two_paths: false,
             installed: None,
             own_initiator: false,
+            second_lun: false,
             two_cards: false,
             pstore: false,
         }
@@ -107,7 +110,7 @@ impl LabOptions {
     fn layout(&self) -> Result<Layout> {
         Ok(match &self.config {
             Some(config) if config.cluster()?.shares_lun() => Layout::OneLun,
-            None if self.own_initiator => Layout::Empty,
+            None if self.own_initiator && !self.second_lun => Layout::Empty,
             None if self.installed.is_some() => Layout::WithSpare,
             _ => Layout::TwoLuns,
         })
@@ -390,9 +393,9 @@ impl Lab {
         Ok(writes.into_iter().map(|(_, id)| id).collect())
     }
 
-    /// Lets this machine connect to a server in the nodes' network.
-    pub fn gateway(&self, server: SocketAddrV4) -> Result<Gateway> {
-        Gateway::start(&self.run, server)
+    /// Lets this machine connect to servers in the nodes' network. A lab has one gateway at a time.
+    pub fn gateway<const N: usize>(&self, servers: [SocketAddrV4; N]) -> Result<Gateway<N>> {
+        Gateway::start(&self.run, servers)
     }
 
     /// Detaches a disk from a running node.

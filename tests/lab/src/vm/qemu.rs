@@ -277,6 +277,11 @@ impl Vm {
         self.qmp("set_link", json!({ "name": "nic", "up": up })).map(drop)
     }
 
+    /// Like [`Vm::set_link`], for the second card of [`Vm::add_switched_pair`].
+    pub fn set_spare_link(&self, up: bool) -> Result<()> {
+        self.qmp("set_link", json!({ "name": "spare", "up": up })).map(drop)
+    }
+
     /// Presses the reset button.
     pub fn reset(&self) -> Result<()> {
         self.qmp("system_reset", Value::Null).map(drop)

@@ -140,9 +140,13 @@ echo 1 > $group/enable
 add_lun() {
     store=$target/core/rd_mcp_0/more$1
     mkdir -p $store $group/lun/lun_$1 && echo rd_pages=$(($2 * 256)) > $store/control && echo 1 > $store/enable &&
-        printf 'beef%04d' $1 > $store/wwn/vpd_unit_serial && ln -s $store $group/lun/lun_$1/store
+        printf 'beef%04d' $1 > $store/wwn/vpd_unit_serial && ln -s $store $group/lun/lun_$1/store &&
+        for acl in $(ls -d $group/acls/* 2>/dev/null); do
+            mkdir $acl/lun_$1 && ln -s $group/lun/lun_$1 $acl/lun_$1/lun
+        done
 }
 remove_lun() {
+    for map in $(ls -d $group/acls/*/lun_$1 2>/dev/null); do rm $map/lun && rmdir $map; done
     rm $group/lun/lun_$1/store && rmdir $group/lun/lun_$1
 }
 "#;

@@ -21,7 +21,7 @@ use xtask::paths::RunDir;
 use super::Run;
 use admin::Admin;
 
-const BOARD: &str = "debian";
+pub(super) const BOARD: &str = "debian";
 const PAGE: &str = "first-cluster.md";
 /// The nodes of the first cluster.
 const THREE: [u8; 3] = [1, 2, 3];
@@ -75,8 +75,8 @@ pub fn run(
         ensure!(done.is_err() || admin.outdated.is_empty(), "the pages show output that the commands do not print");
         done
     });
-    let gateway = run.keep.then(|| lab.gateway("10.0.0.1:22".parse()?)).transpose()?;
-    gateway.iter().for_each(|to| println!("ssh to node 1: {}, with its key /root/.ssh/id_ed25519", to.entrance));
+    let gateway = run.keep.then(|| lab.gateway(["10.0.0.1:22".parse()?])).transpose()?;
+    gateway.iter().for_each(|to| println!("ssh to node 1: {}, with its key /root/.ssh/id_ed25519", to.entrances[0]));
     run.finish(&mut lab, done)
 }
 
@@ -88,12 +88,12 @@ fn stock_debian(run: &Run, files: &RunDir) -> Result<Installed> {
 }
 
 /// The script that installs a stock system with these further packages.
-fn stock(packages: &str) -> String {
+pub(super) fn stock(packages: &str) -> String {
     format!("packages='{packages}'\n{}", include_str!("stock.sh"))
 }
 
 /// Writes the disk of a stock system, with our package in /opt.
-fn into_disk(tree: Tree, package: &Path, files: &RunDir) -> Result<Installed> {
+pub(super) fn into_disk(tree: Tree, package: &Path, files: &RunDir) -> Result<Installed> {
     let name = package.file_name().context("the package is a file")?;
     tree.add_file(&format!("opt/{}", name.display()), 0o644, fs::read(package)?)?;
     tree.add_file("usr/local/sbin/lab", 0o755, include_str!("lab.sh"))?;
