@@ -2,18 +2,24 @@
 
 mod acceptance;
 mod check_disk;
+mod client;
 mod debian;
 mod gfs2;
 mod health;
+mod history;
 mod input;
 mod late_write;
+mod ledger;
 mod lio;
 pub mod locks;
+mod long_run;
 mod multipath;
 mod new_disk;
 mod outage;
+mod postgres;
 mod pr;
 mod qdisk;
+mod race;
 mod rounds;
 mod run;
 mod same_lun;
@@ -213,10 +219,10 @@ pub const SCENARIOS: &[Scenario] = &[
         run: services::postgres::run,
     },
     Scenario {
-        name: "services-pacemaker",
-        what: "the same Apache under Pacemaker and under quorate",
-        trials: || services::pacemaker::MANAGERS.to_vec(),
-        run: services::pacemaker::run,
+        name: "race",
+        what: "a client's gap under quorate, and under Pacemaker with fence_scsi, SBD and dlm_controld",
+        trials: || names(&race::TRIALS),
+        run: race::run,
     },
     Scenario {
         name: "services-short",
@@ -235,6 +241,12 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "POSIX locks of crowds, a greedy user, QEMU, Samba and NFS",
         trials: || names(&locks::TRIALS),
         run: locks::run,
+    },
+    Scenario {
+        name: "long-run",
+        what: "GFS2 and PostgreSQL in random faults, also two at once",
+        trials: Vec::new,
+        run: long_run::run,
     },
     Scenario {
         name: "check-disk",

@@ -39,20 +39,21 @@ pub struct Run {
     /// run only this trial of the scenario; can be repeated
     #[argh(option)]
     pub only: Vec<String>,
-    /// split, late-write, lio-queued, multipath, services-pacemaker, and the trials mount-race and blackout of gfs2:
+    /// split, late-write, lio-queued, multipath, race, and the trials mount-race and blackout of gfs2:
     /// number of rounds (default: 10)
     #[argh(option, default = "10")]
     pub rounds: u32,
     /// gfs2 only: number of nodes, 3 to 5 (default: 5)
     #[argh(option, default = "5")]
     pub nodes: u8,
-    /// pr, gfs2 and services-postgres only: random seed for commands or faults (default: 1)
+    /// pr, gfs2, long-run and services-postgres only: random seed for commands or faults (default: 1)
     #[argh(option, default = "1")]
     pub seed: u64,
     /// pr only: number of commands (default: 4000)
     #[argh(option, default = "4000")]
     pub commands: u32,
-    /// gfs2, services-postgres and locks only: duration of the random faults or of the storm in minutes (default: 15)
+    /// gfs2, long-run, services-postgres and locks only: duration of the random faults or of the storm in minutes
+    /// (default: 15)
     #[argh(option, default = "15")]
     pub minutes: u32,
     /// gfs2 only: lock for the file to which all nodes append, flock (default) or posix (fcntl)

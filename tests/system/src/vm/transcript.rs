@@ -54,7 +54,7 @@ fn play(story: &Story, lab: &Lab, line: &str) -> Result<()> {
         (":", "cut" | "mend") => ids.try_for_each(|id| lab.node(id)?.set_link(command == "mend")),
         (":", "unplug") => ids.try_for_each(|id| lab.unplug_disk(id, Which::Data)),
         (":", "plug") => ids.try_for_each(|id| lab.plug_disk(id, Which::Data)),
-        ("?", _) => ids.try_for_each(|id| shell::wait_for(&shell::socket(lab, id), command, DONE_WITHIN)),
+        ("?", _) => wait_on(lab, ids, command),
         ("#", _) if nodes == "0" => lab.lio()?.shell(command),
         ("#", _) => run_on(lab, ids, command, |printed| story.saw(printed)).map(drop),
         ("=", _) => {
@@ -66,11 +66,17 @@ fn play(story: &Story, lab: &Lab, line: &str) -> Result<()> {
     }
 }
 
-fn reboot(story: &Story, lab: &Lab, mut ids: impl Iterator<Item = u8> + Clone) -> Result<()> {
+/// Reboots these nodes, and waits until their shells are back.
+pub fn reboot(story: &Story, lab: &Lab, ids: impl Iterator<Item = u8> + Clone) -> Result<()> {
     // The delay lets the shell answer first.
     let command = "touch /run/old-boot; systemd-run -q --on-active=1 --timer-property=AccuracySec=1ms systemctl reboot";
     run_on(lab, ids.clone(), command, |printed| story.saw(printed))?;
-    ids.try_for_each(|id| shell::wait_for(&shell::socket(lab, id), "[ ! -e /run/old-boot ]", DONE_WITHIN))
+    wait_on(lab, ids, "[ ! -e /run/old-boot ]")
+}
+
+/// Repeats a command on each of these nodes in turn, until it succeeds there.
+pub fn wait_on(lab: &Lab, mut ids: impl Iterator<Item = u8>, command: &str) -> Result<()> {
+    ids.try_for_each(|id| shell::wait_for(&shell::socket(lab, id), command, DONE_WITHIN))
 }
 
 /// Runs a command on these nodes at the same time. It must succeed on all. Returns their outputs.

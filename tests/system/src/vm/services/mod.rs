@@ -1,8 +1,6 @@
 //! Services that fail over between two nodes, as a client outside the cluster sees them.
 
-mod client;
 mod fault;
-pub mod pacemaker;
 pub mod postgres;
 pub mod short;
 mod stage;
@@ -59,8 +57,8 @@ fn on_debian(
 }
 
 fn play(run: &Run, mut lab: Lab, port: u16, scenario: impl FnOnce(&Lab, SocketAddr) -> Result<()>) -> Result<()> {
-    let gateway = lab.gateway(SocketAddrV4::new(ADDRESS, port))?;
-    let done = lab.run(|lab| scenario(lab, gateway.entrance));
-    println!("the service is at {}", gateway.entrance);
+    let gateway = lab.gateway([SocketAddrV4::new(ADDRESS, port)])?;
+    let done = lab.run(|lab| scenario(lab, gateway.entrances[0]));
+    println!("the service is at {}", gateway.entrances[0]);
     run.finish(&mut lab, done)
 }

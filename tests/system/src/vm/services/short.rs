@@ -16,8 +16,8 @@ use quorate_lab::watch::{Marks, Watch};
 use xtask::image::extras::Extras;
 use xtask::process;
 
-use super::client::{Client, PAGE};
 use super::{DONE_WITHIN, NODES, fault, other, play};
+use crate::vm::client::{Client, PAGE};
 use crate::vm::run::Run;
 
 const SERVICE: &str = r#"

@@ -9,12 +9,12 @@ use quorate_lab::wait;
 use quorate_lab::watch::Watch;
 use serde_json::Value;
 
-use super::client::Client;
 use super::{DONE_WITHIN, NODES, other};
+use crate::vm::client::Client;
 use crate::vm::shell;
 
 /// The data disk, whatever the kernel has named it.
-pub const DISK: &str = "/dev/disk/by-path/*-scsi-0:0:0:0";
+const DISK: &str = "/dev/disk/by-path/*-scsi-0:0:0:0";
 /// The logical volume of the service.
 pub const VOLUME: &str = "/dev/shared/data";
 

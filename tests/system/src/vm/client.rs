@@ -8,20 +8,15 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use quorate_lab::wait;
 
-use super::DONE_WITHIN;
+use super::history::Answer;
 
 /// The text of the page. It exists only on the shared disk.
 pub const PAGE: &str = "Hello from the shared disk";
-/// The interval of requests, and thus the resolution of a gap. No request waits for an earlier one.
-const ASK_EVERY: Duration = Duration::from_millis(100);
+/// The interval of requests where gaps are measured, and thus their resolution.
+pub const ASK_EVERY: Duration = Duration::from_millis(100);
 const PAGE_WITHIN: Duration = Duration::from_secs(5);
-
-/// A request that succeeded.
-struct Answer {
-    number: u64,
-    asked: Instant,
-    answered: Instant,
-}
+/// The timeout for a takeover or a boot, under emulation on a busy host.
+const ANSWER_WITHIN: Duration = Duration::from_secs(600);
 
 /// A running client. Dropping it ends its requests.
 pub struct Client {
@@ -29,8 +24,9 @@ pub struct Client {
 }
 
 impl Client {
-    /// Makes numbered requests, each in a thread of its own. `ask` returns whether its request succeeded.
-    pub fn start(ask: impl Fn(u64) -> bool + Send + Sync + 'static) -> Self {
+    /// Makes numbered requests, each in a thread of its own, so that none waits for an earlier one. `ask` returns
+    /// whether its request succeeded.
+    pub fn start(every: Duration, ask: impl Fn(u64) -> bool + Send + Sync + 'static) -> Self {
         let answers = Arc::new(Mutex::new(Vec::new()));
         let (ask, record) = (Arc::new(ask), Arc::downgrade(&answers));
         std::thread::spawn(move || {
@@ -43,7 +39,7 @@ impl Client {
                         lock(&answers).push(Answer { number, asked, answered: Instant::now() });
                     }
                 });
-                std::thread::sleep(ASK_EVERY);
+                std::thread::sleep(every);
             }
         });
         Self { answers }
@@ -51,13 +47,13 @@ impl Client {
 
     /// Asks for the page.
     pub fn of_page(server: SocketAddr) -> Self {
-        Self::start(move |_| get(server).is_ok_and(|response| response.contains(PAGE)))
+        Self::start(ASK_EVERY, move |_| get(server).is_ok_and(|response| response.contains(PAGE)))
     }
 
     /// Waits until a request that is made from now on succeeds.
     pub fn wait_answer(&self) -> Result<()> {
         let now = Instant::now();
-        wait::until("an answer to the client", DONE_WITHIN, || {
+        wait::until("an answer to the client", ANSWER_WITHIN, || {
             Ok(lock(&self.answers).last().is_some_and(|answer| answer.asked > now).then_some(()))
         })
     }
@@ -69,9 +65,9 @@ impl Client {
         pairs.map(|pair| pair[1].answered - pair[0].answered).max().unwrap_or_else(|| since.elapsed())
     }
 
-    /// The numbers of the requests that have succeeded.
-    pub fn answered(&self) -> Vec<u64> {
-        lock(&self.answers).iter().map(|answer| answer.number).collect()
+    /// The requests that have succeeded, in the order of their answers.
+    pub fn answers(&self) -> Vec<Answer> {
+        lock(&self.answers).clone()
     }
 }
 

@@ -1,0 +1,71 @@
+//! One file on GFS2 to which every node appends under a POSIX lock, and a client for each node. ledger.py serves it.
+
+use std::io::{self, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::Mutex;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use quorate_lab::vm::distro::Tree;
+
+use super::client::Client;
+use super::history::Answer;
+
+pub const PORT: u16 = 7000;
+/// The server comes and goes with the file system.
+const UNIT: &str = "[Unit]\nBindsTo=storage.mount\nAfter=storage.mount\n\
+                        [Service]\nExecStart=ledger\nStandardError=journal+console\n\
+                    Restart=always\nRestartSec=2\n[Install]\nWantedBy=storage.mount\n";
+const FILE_WITHIN: Duration = Duration::from_secs(240);
+
+/// Adds the server and its unit, which is not enabled.
+pub fn install(tree: &Tree) -> Result<()> {
+    tree.add_file("usr/local/bin/ledger", 0o755, include_str!("ledger.py"))?;
+    tree.add_file("etc/systemd/system/ledger.service", 0o644, UNIT)
+}
+
+pub struct Ledger {
+    servers: [SocketAddr; 3],
+    pub clients: [Client; 3],
+}
+
+impl Ledger {
+    /// Each client has one request under way, and gives it up after `within`.
+    pub fn start(servers: [SocketAddr; 3], every: Duration, within: Duration) -> Ledger {
+        let clients = std::array::from_fn(|index| {
+            let turn = Mutex::new(());
+            Client::start(every, move |number| {
+                let Ok(_turn) = turn.try_lock() else { return false };
+                ask(servers[index], &record(index, number).to_string(), within).is_ok_and(|answer| answer == "ok")
+            })
+        });
+        Ledger { servers, clients }
+    }
+
+    /// The appends that have succeeded, on any node.
+    pub fn answers(&self) -> Vec<Answer> {
+        let of_client = |(index, client): (usize, &Client)| {
+            client.answers().into_iter().map(move |answer| Answer { number: record(index, answer.number), ..answer })
+        };
+        self.clients.iter().enumerate().flat_map(of_client).collect()
+    }
+
+    /// The records in the file, as the first node has them that answers.
+    pub fn numbers(&self) -> Result<Vec<u64>> {
+        let read = |server: &SocketAddr| Some(ask(*server, "read", FILE_WITHIN).ok()?.strip_suffix("ok")?.to_owned());
+        let text = self.servers.iter().find_map(read).context("no node can read the ledger")?;
+        text.lines().map(|line| line.trim().parse().with_context(|| format!("DAMAGED RECORD: {line:?}"))).collect()
+    }
+}
+
+/// The last digit is the node.
+fn record(index: usize, number: u64) -> u64 {
+    10 * number + index as u64 + 1
+}
+
+fn ask(server: SocketAddr, request: &str, within: Duration) -> io::Result<String> {
+    let (mut stream, mut answer) = (TcpStream::connect_timeout(&server, within)?, String::new());
+    stream.set_read_timeout(Some(within))?;
+    stream.write_all(request.as_bytes())?;
+    stream.read_to_string(&mut answer).map(|_| answer)
+}

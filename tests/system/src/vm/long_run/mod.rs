@@ -1,0 +1,177 @@
+//! Three stock Debians with open-iscsi and a bond meet random faults, also two at once, while clients outside write to
+//! a GFS2 and to PostgreSQL. A checker then reads what the clients were told.
+//!
+//! setup.txt builds the cluster, `faults` has the faults, and chores.sh the administrator's work during them.
+
+mod faults;
+
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use quorate_lab::machines::Machines;
+use quorate_lab::splits::draw::Dice;
+use quorate_lab::story::Story;
+use quorate_lab::vm::distro::{Installed, Tree};
+use quorate_lab::vm::lab::{Lab, LabOptions};
+use xtask::package::deb;
+use xtask::paths::RunDir;
+
+use self::faults::{Deck, Fault};
+use super::client::Client;
+use super::history::{self, Answer, Verdict};
+use super::ledger::{self, Ledger};
+use super::{Run, postgres, setup, transcript};
+
+const NODES: [u8; 3] = [1, 2, 3];
+const PACKAGES: &str = "open-iscsi ifenslave lvm2 e2fsprogs postgresql python3 jq";
+/// The LUN of the GFS2. That of the database has twice as much.
+const DISK_BYTES: u64 = 160 << 20;
+const FILES: [(&str, u32, &str); 3] = [
+    ("root/update-initramfs", 0o755, include_str!("../setup/update-initramfs.sh")),
+    ("root/additions.toml", 0o644, include_str!("additions.toml")),
+    ("usr/local/bin/chore", 0o755, include_str!("chores.sh")),
+];
+/// A message of each kernel that boots.
+const BOOTS: &str = "Linux version ";
+/// No console may show these.
+const DAMAGE: [&str; 4] =
+    ["Journal recovery skipped", "filesystem consistency error", "invalid metadata block", "kernel BUG"];
+
+/// More requests would take the emulated processors from the cluster.
+const ASK_EVERY: Duration = Duration::from_millis(500);
+const WRITE_WITHIN: Duration = Duration::from_secs(10);
+/// Shorter gaps occur without any fault, when three machines share the host's processors.
+const OUTAGE_FROM: Duration = Duration::from_secs(5);
+
+/// Injects faults for the given time, and checks the history.
+pub fn run(run: &Run, story: &mut Story) -> Result<()> {
+    let files = RunDir::create()?;
+    let installed = Some(story.step("install Debian", |_| install(&files))?);
+    let options = LabOptions { board: setup::BOARD.into(), data_bytes: DISK_BYTES, installed, ..run.options(3, None) };
+    let mut lab = Lab::prepare(&LabOptions { two_cards: true, own_initiator: true, second_lun: true, ..options })?;
+    let at = |host, port| SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, host), port);
+    let gateway = lab.gateway([at(50, 5432), at(1, ledger::PORT), at(2, ledger::PORT), at(3, ledger::PORT)])?;
+    let done = lab.run(|lab| {
+        transcript::steps(story, lab, include_str!("setup.txt"))?;
+        // Without them LIO comes back from a restart with no keys.
+        lab.lio()?.save_acls()?;
+        let [server, ledgers @ ..] = gateway.entrances;
+        let database = postgres::inserter(server, ASK_EVERY, WRITE_WITHIN);
+        Stage { lab, server, database, ledger: Ledger::start(ledgers, ASK_EVERY, WRITE_WITHIN) }.play(run, story)
+    });
+    run.finish(&mut lab, done)
+}
+
+fn install(files: &RunDir) -> Result<Installed> {
+    // additions.toml names the version of PostgreSQL that Debian 13 has.
+    let tree = Tree::with_second_shell("trixie", "long-run", &setup::stock(PACKAGES), files)?;
+    FILES.into_iter().try_for_each(|(path, mode, text)| tree.add_file(path, mode, text))?;
+    ledger::install(&tree)?;
+    tree.run(postgres::INSTALL)?;
+    setup::into_disk(tree, &deb::package()?, files)
+}
+
+struct Stage<'a> {
+    lab: &'a Lab,
+    server: SocketAddr,
+    database: Client,
+    ledger: Ledger,
+}
+
+impl Stage<'_> {
+    fn play(&self, run: &Run, story: &mut Story) -> Result<()> {
+        self.wait_whole()?;
+        let (begun, mut deck, mut needless) = (Instant::now(), Deck::new(Dice::new(run.seed)), Vec::new());
+        let mut rounds = Ok(());
+        while rounds.is_ok() && begun.elapsed() < Duration::from_secs(60 * u64::from(run.minutes)) {
+            let faults = deck.draw();
+            let name = faults.iter().map(Fault::to_string).collect::<Vec<_>>().join(", and ");
+            let reset = story.step(&name, |story| self.round(story, &faults));
+            rounds = reset.map(|nodes| needless.extend(nodes.iter().map(|id| format!("node {id} when {name}"))));
+        }
+        let ended = Instant::now();
+        // The data matters most, also after a round from which the cluster has not recovered.
+        let of_ledger = story.step("the ledger on GFS2", |story| {
+            judge(story, &self.ledger.answers(), begun..ended, || self.ledger.numbers())
+        });
+        let of_database = story.step("the table of PostgreSQL", |story| {
+            judge(story, &self.database.answers(), begun..ended, || postgres::numbers(self.server))
+        });
+        let of_resets = story.step("resets without need", |story| {
+            story.figure(format_args!("{} in {} minutes", needless.len(), (ended - begun).as_secs() / 60));
+            ensure!(needless.is_empty(), "NEEDLESS RESET of {}", needless.join("; "));
+            Ok(())
+        });
+        of_ledger.and(of_database).and(rounds)?;
+        transcript::steps(story, self.lab, &include_str!("end.txt").replace("@AMCHECK@", postgres::AMCHECK))?;
+        of_resets
+    }
+
+    /// Injects faults, repairs them, and waits for the cluster. Returns the nodes that were reset without need.
+    fn round(&self, story: &mut Story, faults: &[Fault]) -> Result<Vec<u8>> {
+        let (since, marks) = (Instant::now(), NODES.map(|id| self.lab.log_length(id)));
+        faults::play(self.lab, faults)?;
+        self.wait_whole()?;
+        let mut rebooted = Vec::new();
+        for id in NODES {
+            // The health asks for this after a fault of a disk.
+            let why = transcript::run_on(self.lab, [id].into_iter(), "chore needs_reboot", |_| ())?.concat();
+            if !why.is_empty() {
+                story.did(format_args!("reboot node {id}: {why}"));
+                transcript::reboot(story, self.lab, [id].into_iter())?;
+                self.wait_whole()?;
+                rebooted.push(id);
+            }
+        }
+        faults.iter().try_for_each(|fault| fault.finish_chore(story, self.lab, faults.len() == 1))?;
+        self.wait_whole()?;
+        let mut reset = Vec::new();
+        for (id, mark) in NODES.into_iter().zip(marks) {
+            let printed = self.lab.log_since(id, mark)?;
+            for sign in DAMAGE {
+                ensure!(!printed.contains(sign), "the console of node {id} shows `{sign}`");
+            }
+            let is_victim = faults.iter().any(|fault| fault.victim() == Some(id));
+            ensure!(is_victim || !printed.contains("Traceback"), "a lock or a write has failed on node {id}");
+            let boots = printed.matches(BOOTS).count();
+            reset.extend(std::iter::repeat_n(id, boots.saturating_sub(rebooted.contains(&id).into())));
+        }
+        ensure!(faults.iter().filter_map(Fault::dead).all(|id| reset.contains(&id)), "a boot was not counted");
+        let longest = |answers: Vec<Answer>| {
+            history::outages(&answers, since, Instant::now(), Duration::ZERO).into_iter().max().unwrap_or_default()
+        };
+        let (on_gfs2, on_database) = (longest(self.ledger.answers()), longest(self.database.answers()));
+        let outcome =
+            format!("gaps: GFS2 {on_gfs2:.0?}, PostgreSQL {on_database:.0?}; reset {reset:?}, rebooted {rebooted:?}");
+        story.saw(&outcome);
+        story.figure(outcome);
+        // Each victim may be reset once.
+        for victim in faults.iter().filter_map(Fault::victim) {
+            reset.iter().position(|id| *id == victim).map(|index| reset.remove(index));
+        }
+        Ok(reset)
+    }
+
+    /// Waits until all nodes are members and serve their clients. Nobody helps them.
+    fn wait_whole(&self) -> Result<()> {
+        // An evicted node may answer before it knows, so the first one is asked again after the others.
+        transcript::wait_on(self.lab, [1, 2, 3, 1].into_iter(), "chore is_whole")?;
+        self.ledger.clients.iter().chain([&self.database]).try_for_each(Client::wait_answer)
+    }
+}
+
+/// Compares a log with the answers of its clients. `read` is called after these have been taken.
+fn judge(
+    story: &mut Story,
+    answers: &[Answer],
+    time: std::ops::Range<Instant>,
+    read: impl FnOnce() -> Result<Vec<u64>>,
+) -> Result<()> {
+    let (verdict, outages) =
+        (Verdict::of(answers, &read()?), history::outages(answers, time.start, time.end, OUTAGE_FROM));
+    let percent = 100.0 * (1.0 - outages.iter().sum::<Duration>().div_duration_f64(time.end - time.start));
+    let longest = outages.iter().max().copied().unwrap_or_default();
+    story.figure(format_args!("{verdict}; available {percent:.1} %, {} outages of up to {longest:.0?}", outages.len()));
+    verdict.result()
+}
