@@ -10,5 +10,6 @@ pub mod image;
 pub mod package;
 pub mod paths;
 pub mod process;
+pub mod release;
 pub mod test;
 pub mod tools;

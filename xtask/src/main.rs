@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use argh::FromArgs;
 use xtask::package::{deb, manual, rpm};
 use xtask::tools::{explore, fuzz, lab, model, mutate, page, sim};
-use xtask::{build, image, process, test};
+use xtask::{build, image, process, release, test};
 
 /// Build quorate, create images, and run clusters of real VMs.
 #[derive(FromArgs)]
@@ -28,6 +28,7 @@ enum Command {
     Model(model::Model),
     Mutate(mutate::Mutate),
     Page(page::Page),
+    Release(release::Release),
     Rpm(rpm::Rpm),
     Sim(sim::Sim),
     Test(test::Test),
@@ -47,6 +48,7 @@ fn main() -> ExitCode {
         Command::Model(model) => model.run(),
         Command::Mutate(mutate) => mutate.run(),
         Command::Page(page) => page.run(),
+        Command::Release(release) => release.run(),
         Command::Rpm(rpm) => rpm.run(),
         Command::Sim(sim) => sim.run(),
         Command::Test(test) => test.run(),

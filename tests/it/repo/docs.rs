@@ -23,7 +23,8 @@ fn files(dir: &str, extension: &str) -> Vec<(PathBuf, String)> {
 }
 
 fn documents() -> Vec<(PathBuf, String)> {
-    let in_root = ["README.md", "ARCHITECTURE.md"].map(|name| (name.into(), fs::read_to_string(name).unwrap()));
+    let in_root = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"];
+    let in_root = in_root.map(|name| (name.into(), fs::read_to_string(name).unwrap()));
     [files("docs", "md"), in_root.into()].concat()
 }
 
@@ -65,6 +66,30 @@ fn links_have_a_target() {
         }
     }
     assert_none("broken links", broken);
+}
+
+#[test]
+fn the_book_has_every_page() {
+    let summary = fs::read_to_string("docs/SUMMARY.md").unwrap();
+    let pages =
+        files("docs", "md").into_iter().map(|(path, _)| path.strip_prefix("docs").unwrap().display().to_string());
+    assert_none(
+        "not in SUMMARY.md",
+        pages.filter(|it| it != "SUMMARY.md" && !summary.contains(&format!("({it})"))).collect(),
+    );
+}
+
+/// Commands are copied from the documents, so those cannot leave the version open.
+#[test]
+fn packages_are_named_with_this_version() {
+    let mut outdated = Vec::new();
+    for (path, text) in documents() {
+        let packages =
+            text.split_whitespace().filter(|word| word.ends_with("_amd64.deb") || word.ends_with(".x86_64.rpm"));
+        let is_outdated = |word: &&str| !word.contains(env!("CARGO_PKG_VERSION"));
+        outdated.extend(packages.filter(is_outdated).map(|word| format!("{}: {word}", path.display())));
+    }
+    assert_none("packages of another version", outdated);
 }
 
 #[test]

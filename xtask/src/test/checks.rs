@@ -9,7 +9,7 @@ use fs_err as fs;
 use super::results::{self, Count};
 use crate::build::{self, BINARY_BYTES_MAX};
 use crate::package::{deb, rpm};
-use crate::{apt, paths, process};
+use crate::{apt, paths, process, release};
 
 /// Simulated clusters for each commit: a minute or two on two cores.
 const SEEDS: &str = "200";
@@ -53,7 +53,7 @@ const fn check(name: &'static str, kind: Kind, run: fn(bool) -> Result<Count>) -
     Check { name, kind, run }
 }
 
-pub const CHECKS: [Check; 16] = [
+pub const CHECKS: [Check; 20] = [
     check("packages", Kind::Plain, packages),
     check("format", Kind::Plain, |_| cargo(&["fmt", "--all", "--check"])),
     check("lint", Kind::Plain, lint),
@@ -68,6 +68,13 @@ pub const CHECKS: [Check; 16] = [
     check("mutants", Kind::Computes, mutants),
     check("policy", Kind::Computes, |_| this(&["sim", "--random-policy", "--seeds", POLICY_SEEDS])),
     check("model", Kind::Computes, model),
+    check("rustdoc", Kind::Full, rustdoc),
+    check("book", Kind::Full, |_| installed("mdbook", "0.5.2", &["build"])),
+    // The advisories change without a commit, and need the internet. The workflow asks for them every night.
+    check("deny", Kind::Full, |_| {
+        installed("cargo-deny", "0.19.0", &["--locked", "--workspace", "check", "bans", "licenses", "sources"])
+    }),
+    check("release", Kind::Full, |_| release::compare_two_builds().map(|()| Count::ONE)),
     check("fuzz", Kind::Full, |_| this(&["fuzz", "--seconds", "10"])),
     check("bench", Kind::Full, bench),
 ];
@@ -115,6 +122,22 @@ fn alerts(_: bool) -> Result<Count> {
     let promtool = apt::unpack("prometheus", &["prometheus"])?.join("usr/bin/promtool");
     let tests = paths::workspace().join("tests/data/tables/alerts.yml");
     process::run(Command::new(promtool).args(["test", "rules"]).arg(tests)).map(|()| Count::ONE)
+}
+
+fn rustdoc(_: bool) -> Result<Count> {
+    let mut doc = build::cargo(&["doc", "--quiet", "--workspace", "--lib", "--no-deps", "--document-private-items"]);
+    process::run(doc.env("RUSTDOCFLAGS", "--deny warnings")).map(|()| Count::ONE)
+}
+
+/// Runs a program from crates.io. If the machine lacks it, this version is built in the lab's cache.
+fn installed(name: &str, version: &str, args: &[&str]) -> Result<Count> {
+    let mut program = std::path::PathBuf::from(name);
+    if process::output(Command::new(name).arg("--version")).is_err() {
+        let root = paths::cache()?.join("cargo");
+        process::run(build::cargo(&["install", "--locked", name, "--version", version, "--root"]).arg(&root))?;
+        program = root.join("bin").join(name);
+    }
+    process::run(Command::new(program).args(args).current_dir(paths::workspace())).map(|()| Count::ONE)
 }
 
 /// Made of the commit, so that each one is tried with seeds of its own, and the same ones whenever it is tried again. 1

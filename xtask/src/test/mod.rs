@@ -115,6 +115,12 @@ impl Test {
     }
 }
 
+/// The names of all tests of `--full`.
+pub fn names() -> Result<Vec<String>> {
+    let on_clusters = system::list()?.into_iter().map(|(name, _)| name);
+    Ok(CHECKS.iter().map(|check| check.name.to_owned()).chain(on_clusters).collect())
+}
+
 /// The tests of all scenarios in which one has not passed. The checks at the end of a scenario are about all its
 /// trials, and a failed trial hides their result.
 fn still_due<'a>(chosen: &'a [String], passed: &[String]) -> Vec<&'a String> {

@@ -1,0 +1,205 @@
+//! `cargo xtask release`: all files of a release, from a commit whose tests are on record.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use argh::FromArgs;
+use fs_err as fs;
+
+use crate::board::{Board, Format};
+use crate::image::extras::Extras;
+use crate::image::kernel::Kernel;
+use crate::image::{Contents, uki};
+use crate::package::{deb, rpm};
+use crate::{build, paths, process, test};
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+const EVIDENCE: &str = "docs/reference/evidence.md";
+/// Everything but documents and tests, as pathspecs of git.
+const SHIPPED: [&str; 5] = [".", ":!docs", ":!tests", ":!.github", ":(exclude,glob)*.md"];
+/// The boards and formats of the images.
+const IMAGES: [(&str, Format); 2] = [("uefi", Format::Qcow2), ("hyperv-gen2", Format::Vhdx)];
+const CHECKSUMS: &str = "SHA256SUMS";
+
+/// Build the binary, the packages and the images of a release, with a list of their parts and their checksums.
+///
+/// The same commit, compiler and Debian packages give the same bytes.
+#[derive(FromArgs)]
+#[argh(subcommand, name = "release")]
+pub struct Release {
+    /// build although docs/reference/evidence.md is not about this code, so that the files can be tested
+    #[argh(switch)]
+    candidate: bool,
+}
+
+impl Release {
+    pub fn run(self) -> Result<()> {
+        let out = self.build()?;
+        print!("{}", fs::read_to_string(out.join(CHECKSUMS))?);
+        println!("The {} is in {}", self.kind(), out.display());
+        Ok(())
+    }
+
+    fn kind(&self) -> &'static str {
+        if self.candidate { "candidate" } else { "release" }
+    }
+
+    /// Returns the directory of the files.
+    fn build(&self) -> Result<PathBuf> {
+        let root = paths::workspace();
+        check_clean(root)?;
+        if !self.candidate {
+            check_evidence(root, &test::names()?)
+                .context("the evidence is incomplete; --candidate builds without it")?;
+            // Cargo does not link again when only the C library has changed.
+            process::run(&mut build::cargo(&[
+                "clean",
+                "--release",
+                "--target",
+                build::TRIPLE,
+                "--package",
+                "quorate",
+            ]))?;
+        }
+        let out = paths::lab().join(format!("{}-{VERSION}", self.kind()));
+        if out.exists() {
+            fs::remove_dir_all(&out)?;
+        }
+        fs::create_dir_all(&out)?;
+        eprintln!("building the binary and the packages");
+        fs::copy(build::binary()?, out.join(format!("quorate-{VERSION}-x86_64")))?;
+        deb::both(&out)?;
+        rpm::both(&out)?;
+        let mut kernels = BTreeSet::new();
+        for (name, format) in IMAGES {
+            eprintln!("building the image for {name}");
+            let (board, extras) = (Board::load(name)?, Extras::default().with_module("gfs2"));
+            let kernel = Kernel::fetch(&board.kernel.package, board.kernel.suite.as_deref())?;
+            let image = out.join(format!("quorate-{VERSION}-{name}.{}", format.extension()));
+            Contents { board: &board, kernel: &kernel, extras: &extras }.bootable(format, &image, None)?;
+            kernels.insert(found_in(&kernel.vmlinux, r"Linux version .*\KDebian [0-9][^ ]*")?);
+        }
+        for file in ["CHANGELOG.md", "dist/copyright", EVIDENCE].map(|file| root.join(file)) {
+            fs::copy(&file, out.join(file.file_name().unwrap_or_default()))?;
+        }
+        fs::write(out.join("parts.txt"), parts(&kernels)?)?;
+        let sums = text(Command::new("sh").args(["-c", "sha256sum -- *"]).env("LC_ALL", "C").current_dir(&out))?;
+        fs::write(out.join(CHECKSUMS), sums)?;
+        Ok(out)
+    }
+}
+
+/// Builds a candidate here, and another one in a fresh clone with other settings. Fails unless all their bytes are
+/// equal, and name no directory of this user.
+pub fn compare_two_builds() -> Result<()> {
+    let (first, scratch) = (Release { candidate: true }.build()?, tempfile::tempdir()?);
+    let target = scratch.path().join("target");
+    process::run(git(paths::workspace(), &["clone", "--quiet", "."]).arg(scratch.path()))?;
+    let mut second = Command::new("sh");
+    second.args(["-c", r#"umask 077 && TZ=UTC-14 LC_ALL=C.UTF-8 "$0" xtask release --candidate"#, env!("CARGO")]);
+    process::run(second.current_dir(scratch.path()).env("CARGO_TARGET_DIR", &target))?;
+    let second = target.join(first.strip_prefix(paths::target())?);
+    let binary = fs::read(first.join(format!("quorate-{VERSION}-x86_64")))?;
+    let is_local = |path: &&str| binary.windows(path.len()).any(|bytes| bytes == path.as_bytes());
+    let local = ["/registry/src/", "/toolchains/"].into_iter().find(is_local);
+    ensure!(local.is_none(), "the binary has a path with {}", local.unwrap_or_default());
+    process::run(Command::new("diff").args([first.join(CHECKSUMS), second.join(CHECKSUMS)]))
+}
+
+fn check_clean(root: &Path) -> Result<()> {
+    // The packages take whole directories, so a file that git ignores there would be shipped too.
+    let ignored = text(&mut git(root, &["status", "--porcelain", "--ignored", "--", "dist", "docs", "configs"]))?;
+    let changes = text(&mut git(root, &["status", "--porcelain"]))? + &ignored;
+    ensure!(changes.is_empty(), "a release is built from a clean checkout; commit or remove these:\n{changes}");
+    Ok(())
+}
+
+/// The page must name a commit with the same shipped code, and have a row for each of these tests that says
+/// that it has passed on that commit.
+fn check_evidence(root: &Path, tests: &[String]) -> Result<()> {
+    let page = fs::read_to_string(root.join(EVIDENCE))?;
+    let commit = page.lines().find_map(|line| line.strip_prefix("Commit: `")?.strip_suffix('`'));
+    let commit = commit.filter(|it| it.len() >= 8 && it.chars().all(|digit| digit.is_ascii_hexdigit()));
+    let commit = commit.with_context(|| format!("{EVIDENCE} has no line \"Commit: `HASH`\""))?;
+    let changed = text(git(root, &["diff", "--name-only", commit, "HEAD", "--"]).args(SHIPPED))?;
+    ensure!(changed.is_empty(), "these have changed since {commit}, so the tests must run again:\n{changed}");
+    let rows: Vec<Vec<&str>> = page.lines().map(|line| line.split('|').map(str::trim).collect()).collect();
+    let shows = |row: &[&str], name: &str| match *row {
+        // A test that has failed before it passed needs its cause on the page, which only a reader can judge.
+        ["", test, result, _, at, ..] => test == name && result.contains(" passed") && at == &commit[..8],
+        _ => false,
+    };
+    let open: Vec<&str> =
+        tests.iter().map(String::as_str).filter(|it| !rows.iter().any(|row| shows(row, it))).collect();
+    ensure!(open.is_empty(), "{EVIDENCE} does not say that these have passed on {commit}:\n{}", open.join("\n"));
+    Ok(())
+}
+
+/// Lists all that is in the files but not in this repository.
+fn parts(kernels: &BTreeSet<String>) -> Result<String> {
+    let mut tree = build::cargo(&["tree", "--locked", "--package", "quorate", "--target", build::TRIPLE]);
+    let tree = text(tree.args(["--edges", "normal,no-proc-macro", "--prefix", "none", "--format", "{p}: {l}"]))?;
+    // The first line is quorate itself, and a star marks a crate that was listed before.
+    let crates: BTreeSet<&str> = tree.lines().skip(1).map(|line| line.trim_end_matches(" (*)")).collect();
+    let commit = text(&mut git(paths::workspace(), &["rev-parse", "HEAD"]))?;
+    let rustc = text(Command::new("rustc").arg("--version"))?;
+    let libc = text(Command::new("dpkg-query").args(["--show", "--showformat", "${Version}", "libc6-dev"]))?;
+    let mut parts = format!("quorate {VERSION}, commit {commit}\nThe binary contains\n\n");
+    parts += &format!("the standard library of {}: MIT OR Apache-2.0\n", rustc.trim_end());
+    parts += &format!("glibc {libc} of Debian: LGPL-2.1-or-later\n");
+    parts.extend(crates.iter().flat_map(|line| [*line, "\n"]));
+    let stub = found_in(&uki::stub_file()?, r"LoaderInfo: \Ksystemd-stub [^ ]*")?;
+    parts += &format!("\nThe images also contain\n\n{stub} of Debian: LGPL-2.1-or-later\n");
+    parts.extend(kernels.iter().map(|version| format!("Linux, as {version}: GPL-2.0-only\n")));
+    Ok(parts)
+}
+
+/// The first text in a binary file that matches a Perl expression.
+fn found_in(file: &Path, expression: &str) -> Result<String> {
+    let found = text(Command::new("grep").args(["-a", "-o", "-m1", "-P", expression]).arg(file).env("LC_ALL", "C"))?;
+    Ok(found.lines().next().unwrap_or_default().into())
+}
+
+fn git(root: &Path, args: &[&str]) -> Command {
+    let mut command = Command::new("git");
+    command.current_dir(root).args(args);
+    command
+}
+
+fn text(command: &mut Command) -> Result<String> {
+    Ok(String::from_utf8(process::output(command)?)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_tested_code_is_released() {
+        let dir = tempfile::tempdir().unwrap();
+        let run = |args: &[&str]| text(&mut git(dir.path(), args)).unwrap();
+        let commit = |file: &str, contents: &str| {
+            let file = dir.path().join(file);
+            fs::create_dir_all(file.parent().unwrap()).and_then(|()| fs::write(&file, contents)).unwrap();
+            assert!(check_clean(dir.path()).is_err());
+            run(&["add", "--all"]);
+            run(&["-c", "user.name=a", "-c", "user.email=a", "commit", "--no-gpg-sign", "--no-verify", "--message=a"]);
+            check_clean(dir.path()).unwrap();
+            check_evidence(dir.path(), &["vm::five".into()])
+                .map_or_else(|error| error.to_string(), |()| "released".into())
+        };
+        run(&["init"]);
+        commit("src/main.rs", "1");
+        let hash = run(&["rev-parse", "--short=8", "HEAD"]).trim_end().to_owned();
+        let page = format!("Commit: `{hash}`\n| vm::five | 1 passed | 300 | {hash} | 2026-12-29 |\n");
+        assert!(commit(EVIDENCE, "Commit: `HEAD`\n").contains("has no line"));
+        for (good, bad) in [("1 passed", "1 FAILED"), ("vm::five", "vm::six"), (" | 2026", "+ | 2026")] {
+            assert!(commit(EVIDENCE, &page.replace(good, bad)).ends_with("\nvm::five"), "{bad}");
+        }
+        assert_eq!(commit(EVIDENCE, &page), "released");
+        assert_eq!(commit("docs/README.md", "1"), "released");
+        assert!(commit("src/main.rs", "2").ends_with("run again:\nsrc/main.rs\n"));
+    }
+}
