@@ -274,6 +274,10 @@ impl KernelSide<'_> {
             // This follows the read, because the request may be the first of a new mount.
             self.leave_lockspaces(plocks);
             let (mut request, lock) = info.request(self.me);
+            if request == PlockRequest::Close {
+                // An interrupted wait may be repeated next, and must not get the answer that was meant for the first.
+                self.answers.flush(self.device);
+            }
             let may_add = matches!(request, PlockRequest::Lock { .. } | PlockRequest::Unlock);
             let caller = if may_add { self.users.of(self.now_ms, lock.pid) } else { Caller::Unknown };
             if caller == Caller::NfsServer && request == (PlockRequest::Lock { waits: true }) {
@@ -289,5 +293,31 @@ impl KernelSide<'_> {
         while let Some(lockspace) = self.mailbox.take_left() {
             plocks.leave_lockspace(self.now_ms, lockspace, &mut self.answerer());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::net::UnixDatagram;
+
+    use zerocopy::{FromZeros, IntoBytes};
+
+    use super::*;
+    use crate::config::LOCKS;
+    use crate::drv::dlm::plock::{FL_CLOSE, Info, OP_UNLOCK};
+
+    #[test]
+    fn no_answer_stays_unwritten_behind_a_close() {
+        let ((ours, theirs), me) = (UnixDatagram::pair().unwrap(), NodeId::new(1).unwrap());
+        [&ours, &theirs].iter().for_each(|end| end.set_nonblocking(true).unwrap());
+        let (device, mailbox) = (Device::from(OwnedFd::from(theirs)), &Mailbox::new(LOCKS).unwrap());
+        let (users, answers) = (&mut Users::new(), &mut Answers::default());
+        let mut kernel =
+            KernelSide { me, now_ms: 0, device: Some(&device), users, answers, mailbox, is_unreadable: false };
+        let close = Info { version: [1, 2, 0], optype: OP_UNLOCK, flags: FL_CLOSE, ..Info::new_zeroed() };
+        kernel.answerer()(PlockRequest::Lock { waits: true }, &close.request(me).1, PlockResult::Done);
+        ours.send(close.as_bytes()).unwrap();
+        assert!(kernel.drain(&mut Plocks::new(me, LOCKS, true).unwrap()));
+        ours.recv(Info::new_zeroed().as_mut_bytes()).expect("the answer");
     }
 }
