@@ -84,9 +84,11 @@ impl<M: Memory> Quota<M> {
 
     /// May this owner take `growth` more entries? `splits`: they are for an unlock.
     pub fn admit(&mut self, lock: &Plock, user: u32, growth: u32, splits: bool) -> Admission {
-        self.adopt(lock, user);
         let owner = self.owner(lock, user).holder;
-        let of_user = self.users.get(owner.user.into()).map_or(0, |account| account.holder.entries);
+        // The kernel gives the number of an owner that has ended to the next one, and entries may be left under it.
+        // They stay with the old user, whose cap must not bind the new one.
+        let user = if owner.pid == lock.pid { owner.user } else { user };
+        let of_user = self.users.get(user.into()).map_or(0, |account| account.holder.entries);
         let exceeds = |entries: u32, cap: u32| entries + growth > if splits { cap + cap / SPLITS } else { cap };
         // Each user leaves as many entries as it has taken, up to the reserve. So there is always room for a newcomer.
         // An unlock may take half of that, so that it can split a lock when others have filled the pool.
@@ -102,16 +104,6 @@ impl<M: Memory> Quota<M> {
         } else {
             let (is_new, wanted) = (self.wanted.is_none(), needed + self.step());
             Admission::Waits(Some(*self.wanted.get_or_insert(wanted)).filter(|_| is_new))
-        }
-    }
-
-    /// The kernel gives the number of an owner that has ended to the next one, and entries may be left under it. They
-    /// go to the new user, who would otherwise share the old one's cap. A process that changes its user keeps them.
-    fn adopt(&mut self, lock: &Plock, user: u32) {
-        let old = self.owner(lock, user).holder;
-        if old.user != user && old.pid != lock.pid {
-            self.charge(lock, user, old.entries as usize, 0);
-            self.charge(lock, user, 0, old.entries as usize);
         }
     }
 

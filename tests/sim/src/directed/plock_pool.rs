@@ -58,6 +58,7 @@ pub(super) fn p2_next_owner_of_a_number_has_its_own_cap() {
     let mut bench = Bench::of([Locks { max_per_owner: 16, max_per_user: 24, ..SMALL }; 3], false);
     assert_eq!([1, 2].map(|pid| bench.grabs((2, pid), pid.into()..=pid.into())), [16, 8]);
     bench.gets(TRIES, Plock { pid: 3, ..write((2, 2), 3, 0..=0) });
+    assert_eq!(bench.grabs((2, 4), 4..=4), 0, "the first user has got rid of its entries");
     bench.finish();
 }
 
