@@ -46,8 +46,9 @@ grep -qvx pcie /sys/class/nvme/*/transport &&
 	fact "nvme-host $(cat /sys/class/nvme/*/hostid | head -n 1)"
 
 # Prints the MAC address that card $1 came with, which a bond replaces.
+# A backslash follows it if the card has a further name.
 permanent() {
-	ip -o link show dev "$1" | sed -n 's/.* permaddr \([^ ]*\).*/\1/p' | grep . ||
+	ip -o link show dev "$1" | sed -n 's/.* permaddr \([0-9a-f:]*\).*/\1/p' | grep . ||
 		cat "/sys/class/net/$1/address"
 }
 # Prints the cards below a bond, a VLAN or a bridge.
