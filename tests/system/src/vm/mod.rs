@@ -19,7 +19,6 @@ mod outage;
 mod postgres;
 mod pr;
 mod qdisk;
-mod race;
 mod rounds;
 mod run;
 mod same_lun;
@@ -219,10 +218,10 @@ pub const SCENARIOS: &[Scenario] = &[
         run: services::postgres::run,
     },
     Scenario {
-        name: "race",
-        what: "a client's gap under quorate, and under Pacemaker with fence_scsi, SBD and dlm_controld",
-        trials: || names(&race::TRIALS),
-        run: race::run,
+        name: "services-pacemaker",
+        what: "the same Apache under Pacemaker and under quorate",
+        trials: || services::pacemaker::MANAGERS.to_vec(),
+        run: services::pacemaker::run,
     },
     Scenario {
         name: "services-short",

@@ -60,7 +60,11 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
 }
 
 /// Sets up the cluster and the web server, and runs a scenario on them.
-fn serve(run: &Run, story: &mut Story, scenario: impl FnOnce(&mut Story, &Stage<'_>) -> Result<()>) -> Result<()> {
+pub(super) fn serve(
+    run: &Run,
+    story: &mut Story,
+    scenario: impl FnOnce(&mut Story, &Stage<'_>) -> Result<()>,
+) -> Result<()> {
     on_debian(
         run,
         story,
@@ -76,12 +80,12 @@ fn serve(run: &Run, story: &mut Story, scenario: impl FnOnce(&mut Story, &Stage<
     )
 }
 
-fn stage(watch: Watch<'_>, server: SocketAddr) -> Stage<'_> {
+pub(super) fn stage(watch: Watch<'_>, server: SocketAddr) -> Stage<'_> {
     Stage { watch, client: Client::of_page(server), service: "web", directory: "/var/www", daemon: "apache2" }
 }
 
 /// The command that fills the new file system.
-fn write_page() -> String {
+pub(super) fn write_page() -> String {
     format!("mkdir /mnt/html && echo '{PAGE}' > /mnt/html/index.html")
 }
 
