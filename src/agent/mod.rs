@@ -8,13 +8,13 @@
 //! | thread | does |
 //! |---|---|
 //! | the loop | every decision; it never touches a disk |
-//! | `qdisk`, `disk0` ... | commands to one disk, one at a time ([`worker`]) |
+//! | `qdisk`, `disk0` ... | commands to one disk, one at a time (`worker`) |
 //! | `config`, `config-file` | the configuration on the quorum disk, and the file that an operator named |
 //! | `heuristic0` ..., `hook0` ... | one heuristic, one hook |
 //! | `login` | hashes of typed passwords |
-//! | `lockspaces`, `uevents` | lockspaces of the kernel's DLM ([`lockspaces`]) |
+//! | `lockspaces`, `uevents` | lockspaces of the kernel's DLM (`dlm::lockspaces`) |
 //! | `plocks` | POSIX locks: the kernel's requests, and frames on a port of their own |
-//! | `root` | finds the real root if the agent started in a distribution's initramfs ([`early`]) |
+//! | `root` | finds the real root if the agent started in a distribution's initramfs (`host::early`) |
 //! | `kmsg` | writes log lines to the kernel log, which may wait for a serial console |
 //! | `zone` | reads the time zone |
 //! | `reset` | reboots the machine if the thread that should do so is stuck |

@@ -37,6 +37,7 @@ pub struct RollingCommand {
     #[argh(positional)]
     action: Action,
     /// only these machines, as [USER@]HOST for ssh (default: all nodes, as `setup` reaches them)
+    #[allow(rustdoc::broken_intra_doc_links, reason = "this is the text of --help")]
     #[argh(positional, arg_name = "host")]
     hosts: Vec<String>,
     /// a shell command to run as root on each machine before its turn

@@ -1,6 +1,6 @@
 //! The frames of POSIX locks. They have a port and a thread of their own, and never reach the core.
 //!
-//! They use the [envelope](super::envelope) of all frames with a magic of their own, so that neither kind passes for
+//! They use the [envelope] of all frames with a magic of their own, so that neither kind passes for
 //! the other. Its sequence is 0: the items are numbered instead, and a replayed frame has no new one.
 
 use heapless::Vec;

@@ -271,6 +271,7 @@ struct Import {
     #[argh(option, short = 'o')]
     output: Option<PathBuf>,
     /// NODE=IP[:PORT][/PREFIX]; once for each network of each node
+    #[allow(rustdoc::broken_intra_doc_links, reason = "this is the text of --help")]
     #[argh(option)]
     address: Vec<String>,
     /// a data disk, by path, wwid:ID or lun:N; may be repeated

@@ -68,6 +68,7 @@ const FILES: [(&str, &str); 13] = [
 #[argh(subcommand, name = "report")]
 pub struct ReportCommand {
     /// the other machines, as [USER@]HOST for ssh (default: all nodes, as `setup` reaches them)
+    #[allow(rustdoc::broken_intra_doc_links, reason = "this is the text of --help")]
     #[argh(positional, arg_name = "host")]
     hosts: Vec<String>,
     /// the archive, which must not exist (default: quorate-report-DATE.tar.gz)

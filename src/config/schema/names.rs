@@ -26,7 +26,7 @@ pub fn keys() -> Vec<(String, &'static Key)> {
     all
 }
 
-/// The path of `key` within `table`. Tables nested in [`Cluster`] are siblings of `[cluster]` in the file.
+/// The path of `key` within `table`. Tables nested in `Cluster` are siblings of `[cluster]` in the file.
 pub(super) fn below(table: &str, key: &Key) -> String {
     match key.takes.table() {
         Some(_) if table == ROOT.name => key.name.into(),

@@ -17,7 +17,7 @@
 //! | [`coverage`] | which inputs of the core the random worlds have drawn |
 //! | [`digest`] | a hash of all that the cores of a run have done |
 //! | [`directed`] | scenarios that steer into the known counterexamples |
-//! | [`unit`] | a data disk: the product's target model behind SCSI bytes, with the quirks of real targets |
+//! | [`mod@unit`] | a data disk: the product's target model behind SCSI bytes, with the quirks of real targets |
 //! | [`device_server`] | the SCSI bytes |
 //! | [`explore`] | one and two deviations at every output of a calm run |
 //! | [`plocks`] | POSIX locks: hosts, checkers, and worlds of their own |

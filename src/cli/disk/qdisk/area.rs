@@ -22,7 +22,7 @@ pub struct Area {
     pub sector_bytes: u32,
     /// Disk size in bytes.
     pub disk_bytes: u64,
-    /// The first [`HEAD_BYTES`].
+    /// The first `HEAD_BYTES`.
     pub head: Vec<u8>,
     /// For a quorate disk, with or without a header: [`UNITS`] records of [`RECORD_BYTES`], then the headers of the
     /// stored configurations if the disk has room for them. For other formats: the first bytes of each block. Empty if
