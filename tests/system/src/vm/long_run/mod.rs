@@ -38,8 +38,8 @@ const BOOTS: &str = "Linux version ";
 const DAMAGE: [&str; 4] =
     ["Journal recovery skipped", "filesystem consistency error", "invalid metadata block", "kernel BUG"];
 
-/// More requests would take the emulated processors from the cluster.
-const ASK_EVERY: Duration = Duration::from_millis(500);
+/// With four times as many requests the emulated processors were never idle, and a boot took five minutes.
+const ASK_EVERY: Duration = Duration::from_secs(2);
 const WRITE_WITHIN: Duration = Duration::from_secs(10);
 /// Shorter gaps occur without any fault, when three machines share the host's processors.
 const OUTAGE_FROM: Duration = Duration::from_secs(5);
