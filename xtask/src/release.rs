@@ -25,7 +25,7 @@ const CHECKSUMS: &str = "SHA256SUMS";
 
 /// Build the binary, the packages and the images of a release, with a list of their parts and their checksums.
 ///
-/// The same commit, compiler and Debian packages give the same bytes.
+/// The build is reproducible if the commit, the compiler and the Debian packages are unchanged.
 #[derive(FromArgs)]
 #[argh(subcommand, name = "release")]
 pub struct Release {
