@@ -91,7 +91,7 @@ const IN_VMS: &[(&str, When, &str)] = &[
     ("vm::services-postgres", Full, "services-postgres --minutes 5"),
     ("vm::long-run-1", Full, "long-run --minutes 60 --seed 1"),
     ("vm::long-run-2", Full, "long-run --minutes 60 --seed 2"),
-    ("vm::services-pacemaker", Full, "services-pacemaker --rounds 1"),
+    ("vm::race", Full, "race --rounds 1"),
 ];
 
 /// All tests. `arguments` tell which of them will run, so that the trials of a scenario can share one boot.

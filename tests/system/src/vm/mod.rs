@@ -19,6 +19,7 @@ mod outage;
 mod postgres;
 mod pr;
 mod qdisk;
+mod race;
 mod rounds;
 mod run;
 mod same_lun;
@@ -218,10 +219,10 @@ pub const SCENARIOS: &[Scenario] = &[
         run: services::postgres::run,
     },
     Scenario {
-        name: "services-pacemaker",
-        what: "the same Apache under Pacemaker and under quorate",
-        trials: || services::pacemaker::MANAGERS.to_vec(),
-        run: services::pacemaker::run,
+        name: "race",
+        what: "a client's gap under quorate, and under Pacemaker with fence_scsi, SBD and dlm_controld",
+        trials: || names(&race::TRIALS),
+        run: race::run,
     },
     Scenario {
         name: "services-short",

@@ -39,7 +39,7 @@ pub struct Run {
     /// run only this trial of the scenario; can be repeated
     #[argh(option)]
     pub only: Vec<String>,
-    /// split, late-write, lio-queued, multipath, services-pacemaker, and the trials mount-race and blackout of gfs2:
+    /// split, late-write, lio-queued, multipath, race, and the trials mount-race and blackout of gfs2:
     /// number of rounds (default: 10)
     #[argh(option, default = "10")]
     pub rounds: u32,

@@ -1,7 +1,6 @@
 //! Services that fail over between two nodes, as a client outside the cluster sees them.
 
 mod fault;
-pub mod pacemaker;
 pub mod postgres;
 pub mod short;
 mod stage;

@@ -14,7 +14,7 @@ use crate::vm::client::Client;
 use crate::vm::shell;
 
 /// The data disk, whatever the kernel has named it.
-pub const DISK: &str = "/dev/disk/by-path/*-scsi-0:0:0:0";
+const DISK: &str = "/dev/disk/by-path/*-scsi-0:0:0:0";
 /// The logical volume of the service.
 pub const VOLUME: &str = "/dev/shared/data";
 

@@ -60,11 +60,7 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
 }
 
 /// Sets up the cluster and the web server, and runs a scenario on them.
-pub(super) fn serve(
-    run: &Run,
-    story: &mut Story,
-    scenario: impl FnOnce(&mut Story, &Stage<'_>) -> Result<()>,
-) -> Result<()> {
+fn serve(run: &Run, story: &mut Story, scenario: impl FnOnce(&mut Story, &Stage<'_>) -> Result<()>) -> Result<()> {
     on_debian(
         run,
         story,
@@ -80,12 +76,12 @@ pub(super) fn serve(
     )
 }
 
-pub(super) fn stage(watch: Watch<'_>, server: SocketAddr) -> Stage<'_> {
+fn stage(watch: Watch<'_>, server: SocketAddr) -> Stage<'_> {
     Stage { watch, client: Client::of_page(server), service: "web", directory: "/var/www", daemon: "apache2" }
 }
 
 /// The command that fills the new file system.
-pub(super) fn write_page() -> String {
+fn write_page() -> String {
     format!("mkdir /mnt/html && echo '{PAGE}' > /mnt/html/index.html")
 }
 
