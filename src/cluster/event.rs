@@ -473,7 +473,7 @@ impl Settings {
             && self.qdisk.map(|qdisk| qdisk.key_check) == next.qdisk.map(|qdisk| qdisk.key_check)
             && (!self.shares_lun || self.data_disks.0[0] == next.data_disks.0[0])
             && self.shares_lun == next.shares_lun
-            && self.fencing == next.fencing
+            && self.fencing.may_become(next.fencing)
             && self.wait_for_all == next.wait_for_all
             && (!watchdog || (same_voters && self.qdisk == next.qdisk))
     }

@@ -3,7 +3,7 @@
 use super::check::{EXAMPLE_KEY, secret_key, votes_to_outweigh};
 use super::device::same_lun;
 use super::refusal::{CheckError, refuse};
-use super::{Cluster, DataDisk, Node, Service, Timing};
+use super::{Cluster, DataDisk, Fencing, Node, Service, Timing};
 use crate::base::NodeId;
 use crate::base::limits::DATA_DISKS_MAX;
 
@@ -34,7 +34,7 @@ pub fn allowed_or(before: &Cluster, after: &Cluster, me: NodeId, outage: &str) -
         (before.port == after.port, "cluster.port"),
         (before.shares_lun() == after.shares_lun(), "data"),
         (!before.shares_lun() || before.device(0) == after.device(0), "data[1]"),
-        (before.fencing == after.fencing, "fencing"),
+        (before.fencing.may_become(after.fencing), "fencing"),
         (before.wait_for_all == after.wait_for_all, "cluster.wait_for_all"),
         (
             before.timing.disk_interval_ms == after.timing.disk_interval_ms || after.qdisk.is_none(),
@@ -119,9 +119,36 @@ pub fn allowed_or(before: &Cluster, after: &Cluster, me: NodeId, outage: &str) -
     timing(&before.timing, &after.timing)
 }
 
-/// Checks a change of the data disks that members make in one step. A node that boots from an older image skips steps,
-/// and has no disk in use, so this does not apply to it.
-pub fn disks(before: &Cluster, after: &Cluster) -> Result<(), CheckError> {
+impl Fencing {
+    /// Can a running node change to `next`? Only `drain_ms` may differ, since each fence reads it anew.
+    pub fn may_become(self, next: Fencing) -> bool {
+        Fencing { drain_ms: next.drain_ms, ..self } == next
+    }
+}
+
+/// Checks a change that members make in one step. A node that boots from an older image skips steps, and has no disk
+/// or service in use, so this does not apply to it.
+pub fn step(before: &Cluster, after: &Cluster) -> Result<(), CheckError> {
+    disks(before, after).and_then(|()| renames(before, after))
+}
+
+/// A new service with `outside` may be a removed one by another name, and can inherit the wait for one owner only.
+fn renames(before: &Cluster, after: &Cluster) -> Result<(), CheckError> {
+    let only_in = |one: &Cluster, other: &Cluster| {
+        let is_missing = |service: &Service| other.services.iter().all(|it| it.name != service.name);
+        one.services.iter().filter(|service| service.outside && is_missing(service)).count()
+    };
+    if only_in(before, after) > 1 && only_in(after, before) > 0 {
+        return refuse!(
+            "service";
+            "several services with `outside` go and a new one comes, which could wait for only one of their owners";
+            "rename or remove them one at a time"
+        );
+    }
+    Ok(())
+}
+
+fn disks(before: &Cluster, after: &Cluster) -> Result<(), CheckError> {
     let free = (0..DATA_DISKS_MAX).rev().take_while(|it| before.device(*it).is_none()).last();
     let free = free.or((0..DATA_DISKS_MAX).find(|it| before.device(*it).is_none())).map_or(0, |index| index + 1);
     for (at, (index, disk)) in (1..).zip(after.disks()) {

@@ -106,7 +106,7 @@ impl Configs {
             )));
         }
         if node.followed().is_some() {
-            change::disks(running, &cluster).map_err(because)?;
+            change::step(running, &cluster).map_err(because)?;
         }
         self.examine(&cluster, node, running)
     }

@@ -87,7 +87,7 @@ impl Apply {
                 if running.data != cluster.data {
                     // A node that waits for a later configuration may have to skip some.
                     let status: Status = agent.report()?;
-                    let step = status.gate_open.map_or(Ok(()), |_| change::disks(&running, cluster));
+                    let step = status.gate_open.map_or(Ok(()), |_| change::step(&running, cluster));
                     step.map_err(|why| (Exit::Config, format!("{}: {why}", path.display())))?;
                     self.refuse_losses(&if status.emulated { Vec::new() } else { disks::mistakes(&running, cluster) })?;
                 }

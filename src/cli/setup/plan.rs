@@ -291,7 +291,7 @@ impl Planner<'_> {
             let next = Settings::from_cluster(self.cluster);
             let added = next.nodes.without(Settings::from_cluster(&before).nodes);
             let allowed = change::allowed_or(&before, self.cluster, self.cluster.nodes[0].id, stop);
-            if let Err(why) = allowed.and_then(|()| change::disks(&before, self.cluster)) {
+            if let Err(why) = allowed.and_then(|()| change::step(&before, self.cluster)) {
                 plan.refuse(format!("{SOURCE}: {why}."));
             } else if expected(&next) - votes_of(&next, added) < quorum(&next) {
                 plan.refuse(format!(

@@ -77,17 +77,34 @@ fn data_disks_keep_their_ids_and_one_of_them_stays() {
         ("lun:1 lun:2 lun:3-part1=4", "data[3].device: lun:3-part1 is on the LUN of the data disk lun:3"),
         ("lun:4=4", "data: none of the present data disks would stay"),
     ] {
-        let said = change::disks(&with("lun:1 lun:2 lun:3"), &with(after)).err().map(|why| why.to_string());
+        let said = change::step(&with("lun:1 lun:2 lun:3"), &with(after)).err().map(|why| why.to_string());
         let said = said.unwrap_or_default();
         assert!(said.starts_with(refusal) && said.is_empty() == refusal.is_empty(), "{after}: {said}");
     }
 }
 
 #[test]
+fn services_with_effects_outside_are_renamed_one_at_a_time() {
+    // A capital letter is a service with `outside`.
+    let with = |names: &str| {
+        let mut text = std::fs::read_to_string("configs/five-node.toml").unwrap();
+        for name in names.chars() {
+            text += &format!("[[service]]\nname = \"{name}\"\noutside = {}\n", name.is_uppercase());
+            text += &format!("[[service.resource]]\nkind = \"unit\"\nunit = \"{name}.service\"\n");
+        }
+        quorate::config::schema::text::cluster(&text).unwrap()
+    };
+    for (after, is_allowed) in [("AXcd", true), ("ABxy", true), ("x", true), ("XYcd", false), ("Xcd", false)] {
+        assert_eq!(change::step(&with("ABcd"), &with(after)).is_ok(), is_allowed, "{after}");
+    }
+}
+
+#[test]
 fn other_changes_are_accepted() {
     let before = cluster(3);
-    let cases: [Edit; 7] = [
+    let cases: [Edit; 8] = [
         |_| (),
+        |new| new.fencing.drain_ms = Some(20_000),
         |new| *new = Cluster { version: new.version, ..cluster(4) },
         |new| new.nodes.truncate(2),
         |new| new.nodes[2].votes = 3,

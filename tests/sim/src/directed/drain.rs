@@ -368,6 +368,18 @@ pub(super) fn i4_long_drain_is_no_failure_to_fence() {
     assert_eq!(led_by(&world, leader).unwrap().id.term, term, "the coordinator gave up");
 }
 
+pub(super) fn i4_drain_is_raised_in_a_running_cluster() {
+    let (mut world, leader, others) = all_in(Options::calm(3, true).on(Personality::Lio));
+    let longer = world.make_configuration(|settings| settings.fencing.drain_ms = Some(20_000));
+    let version = |world: &World, id| world.status_of(id).map(|status| status.config.version);
+    let (all, first) = ([node(1), node(2), node(3)], version(&world, leader));
+    all.iter().for_each(|id| world.give_configuration(*id, longer));
+    reach(&mut world, "all nodes have the change", |world| all.iter().all(|id| version(world, *id) > first));
+    check_activation(&mut world, &all);
+    world.power_off(leader);
+    assert!(check_activation(&mut world, &others) > 20 * S, "the new time was not waited");
+}
+
 /// On LIO, node 1 cannot fence the last disk, which its own earlier session holds. Two of its earlier keys there
 /// restart the waits of the other disks at every step. That must not extend its time for the fence.
 pub(super) fn i4_coordinator_yields_although_its_drains_restart() {

@@ -180,6 +180,7 @@ macro_rules! each_directed_scenario {
             i4_joins_and_clean_leaves_wait_for_nothing,
             i4_leaver_with_a_disk_fault_is_waited_for,
             i4_long_drain_is_no_failure_to_fence,
+            i4_drain_is_raised_in_a_running_cluster,
             i4_coordinator_yields_although_its_drains_restart,
             i4_key_that_comes_back_is_removed_with_an_alarm,
             i4_alarm_outlives_its_witness,

@@ -136,7 +136,11 @@ impl World {
         let rng = &mut self.configs.rng;
         let node = node_id(rng.below(nodes) as usize);
         match rng.below(if watchdog { 1 } else { 8 }) {
-            0 => {}
+            // The world's writes end within the first value, so it is never lowered below that.
+            0 => {
+                let added_ms = 500 * (settings.config_version % 3);
+                settings.fencing.drain_ms = images.fencing.drain_ms.map(|drain_ms| drain_ms + added_ms);
+            }
             1 | 2 if settings.nodes.iter().count() > 2 => {
                 settings.nodes.remove(node);
                 settings.votes[node.index()] = 0;
