@@ -84,6 +84,8 @@ pub struct AgentInfo<'a> {
     pub is_init: bool,
     /// SELinux runs the agent in the domain `kernel_t`.
     pub in_kernel_domain: bool,
+    /// A watchdog resets this machine if the agent hangs or is killed.
+    pub has_watchdog: bool,
 }
 
 /// The agent's knowledge of a data disk.

@@ -14,7 +14,7 @@ use crate::agent::workload::leaving::Leaving;
 use crate::api::State;
 use crate::base::{Account, NodeFailure, NodeSet, Text, Version};
 use crate::cluster::requests::{DEPARTURES_MAX, Departure, DepartureReason};
-use crate::drv::os::process;
+use crate::drv::os::{process, reset};
 use crate::heuristics::Tracker;
 use crate::ui::date::WallClock;
 use crate::ui::level::Level;
@@ -111,6 +111,7 @@ impl Agent {
                 emulated,
                 is_init: process::is_init(),
                 in_kernel_domain: process::is_in_kernel_domain(),
+                has_watchdog: reset::has_watchdog(),
             };
             use_snapshot(&Snapshot { status: &status, agent: &agent, traces: event_log.ring() });
         };

@@ -95,6 +95,11 @@ pub fn keep_watchdog(watchdog: Watchdog) {
     }
 }
 
+/// Whether this process has a watchdog.
+pub fn has_watchdog() -> bool {
+    RESET_HANDLES.get().is_some_and(|handles| handles.watchdog.lock().unwrap_or_else(PoisonError::into_inner).is_some())
+}
+
 /// Changes the watchdog timeout and returns the actual one. Fails if there is no watchdog or its timeout is fixed.
 pub fn set_watchdog_timeout(timeout_s: u32, now_ms: u64) -> std::io::Result<u32> {
     let handles = RESET_HANDLES.get();

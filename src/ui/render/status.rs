@@ -159,6 +159,11 @@ fn warnings(snapshot: &Snapshot<'_>, mut emit: impl FnMut(fmt::Arguments<'_>) ->
     let fencing = snapshot.agent.cluster.fencing;
     if snapshot.agent.emulated {
         emit(format_args!("disks and reservations are emulated: nothing is actually fenced"))?;
+    } else if !snapshot.agent.has_watchdog {
+        emit(format_args!(
+            "the agent has no watchdog: if it hangs or is killed, this machine is fenced but not reset, and its \
+             daemons keep running. `dmesg | grep watchdog` may say why"
+        ))?;
     }
     let cluster = snapshot.agent.cluster;
     if cluster.key == EXAMPLE_KEY {

@@ -796,6 +796,18 @@ fn status_names_selinux_if_the_agent_is_in_the_domain_of_the_kernel() {
     });
 }
 
+#[test]
+fn status_warns_of_a_missing_watchdog() {
+    with(&active(), &cluster(), |snapshot| {
+        for has_watchdog in [false, true] {
+            let agent = &AgentInfo { has_watchdog, emulated: false, ..*snapshot.agent };
+            let mut text = String::new();
+            render(Topic::Status, Form::Text, &Snapshot { agent, ..*snapshot }, &mut text).unwrap();
+            assert_eq!(text.contains("no watchdog"), !has_watchdog, "{text}");
+        }
+    });
+}
+
 /// A copy of the configuration on a full disk must not look like a backup.
 #[test]
 fn output_that_cannot_be_written_is_a_failure() {
