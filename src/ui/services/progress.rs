@@ -56,10 +56,15 @@ pub fn answer(command: &ServiceCommand, snapshot: &Snapshot<'_>, out: &mut dyn W
     if !all_know(snapshot) {
         return print(Waiting, UNCONFIRMED);
     }
-    match row {
+    let progress = match row {
         Some(row) => describe(of_service(request, &row), &row, out),
         None => of_node(request.verb == Verb::Drain, request.node.unwrap_or(status.node), snapshot, out),
+    }?;
+    let should_last = matches!(request.verb, Verb::Stop | Verb::Freeze | Verb::Drain);
+    if progress == Done && should_last && snapshot.agent.cluster.qdisk.is_none() {
+        writeln!(out, "There is no quorum disk, so this is forgotten if all nodes are down at once.")?;
     }
+    Ok(progress)
 }
 
 /// Answers a client that waits until a new configuration has taken effect on this service.

@@ -138,13 +138,15 @@ fn own_commands(operator: &Operator) {
     let starts = operator.reads("starts");
     operator.types("service restart web -y", 0, "is running on my-vm2.");
     assert_eq!(operator.reads("starts"), starts + "my-vm2\n");
-    operator.types("service freeze web", 0, "is running on my-vm2, frozen.");
+    operator.types("service freeze web", 0, "is running on my-vm2, frozen. There is no quorum disk");
     operator.types("service stop web -y", 1, "`service thaw web` first");
     operator.types("service thaw web", 0, "is running on my-vm2.");
-    operator.types("service stop web -y", 0, "Service web is stopped.").finds_it_on(&[]);
+    operator.types("service stop web -y", 0, "Service web is stopped. There is no quorum disk").finds_it_on(&[]);
     operator.waits_for_hook("service-stopped web my-vm2");
     operator.types("service start web", 0, "is running on my-vm1.").finds_it_on(&[1]);
-    operator.types("drain -y", 0, "runs no service. Service web is running on my-vm2.").finds_it_on(&[2]);
+    operator
+        .types("drain -y", 0, "runs no service. Service web is running on my-vm2. There is no quorum")
+        .finds_it_on(&[2]);
     operator.types("nodes", 0, "Local, drained").types("services", 0, "web running my-vm2 (for ");
     operator.types("service move web 1 -y", 1, "cannot run on my-vm1: drained");
     operator.types("undrain my-vm1", 0, "may run services again").finds_it_on(&[2]);
