@@ -66,7 +66,7 @@ fn commands(step: &Step, hosts: &Hosts, goal: &Goal) -> Result<(), String> {
 fn expect_format(expected: Option<&Step>, hosts: &Hosts, goal: &Goal) -> Result<(), String> {
     let (machines, mut plan) = (hosts.disks_now()?, Plan::default());
     Storage { machines: &machines, choices: &goal.choices, nodes: machines.len(), is_new: false }.plan(&mut plan);
-    match plan.problems.pop() {
+    match plan.problems.into_iter().rfind(|problem| problem.fatal) {
         Some(problem) => Err(problem.text),
         None if plan.steps.iter().find(|step| step.formats()) == expected => Ok(()),
         None => Err("The disks are not as the plan expects. Make sure that nobody else works on them.".into()),

@@ -14,6 +14,10 @@ use crate::config::device::lun_of;
 const MIB: u64 = 1 << 20;
 /// The quorum disk's partition, and the room for the table and for alignment.
 const PARTITIONING_BYTES: u64 = 10 * MIB;
+/// A kernel knows only the journals that existed when it mounted. With these, nodes can be added without remounts.
+const SPARE_JOURNALS: u64 = 2;
+/// A journal has up to 128 MiB, so spares take at most 4 % of a volume.
+const BYTES_FOR_A_SPARE: u64 = 3200 * MIB;
 const TABLE: &str = r"label: gpt\nsize=8MiB,name=quorate-qdisk\nname=quorate-data\n";
 
 /// The input for planning the disks.
@@ -233,6 +237,7 @@ impl Storage<'_> {
         let (path, journals) = (self.machines[0].path(device), self.nodes as u64);
         if self.choices.gfs2.is_some() && !volume.is_gfs2_of(&self.choices.name) {
             self.check_writable(device, volume, (journals * 10 + 16) * MIB)?;
+            let journals = journals + SPARE_JOURNALS.min(volume.bytes / BYTES_FOR_A_SPARE);
             let command = format!("mkfs.gfs2 -O -K -p lock_dlm -t {} -j {journals} {path}", quote(&self.gfs2_label()));
             plan.on(0, &format!("Make a GFS2 on {path}"), Action::Format(Format::Gfs2), command);
         } else if self.choices.service.is_some() && !self.has_service(device, volume) {
@@ -246,8 +251,16 @@ impl Storage<'_> {
             self.check_writable(device, volume, mib_min * MIB)?;
             let (text, command) = match &self.choices.group {
                 Some(group) => (format!("volume group {group} with an {kind}"), self.make_group(group, kind, &path)?),
-                None => (format!("an {kind}"), format!("mkfs.{kind} -q {path}")),
+                None if self.choices.is_xfs => ("an xfs".into(), format!("mkfs.xfs -q {path}")),
+                None => ("an ext4".into(), format!("mkfs.ext4 -q -O mmp {path}")),
             };
+            if self.choices.group.is_none() && !plan.is_refused() {
+                let (guard, cost) = match self.choices.is_xfs {
+                    true => ("nothing", ""),
+                    false => ("only ext4's mmp", " It delays each start by 11 s, and a fail-over by a minute."),
+                };
+                plan.warn(format!("Without LVM {guard} keeps root from mounting {path} on a second node.{cost}"));
+            }
             plan.on(0, &format!("Make {text} on {path}"), Action::Format(Format::Service), command);
         }
         Ok(())

@@ -51,8 +51,10 @@ impl Machines {
 #[test]
 fn a_second_run_continues() {
     let Some(machines) = Machines::new("a_second_run_continues") else { return };
-    let plan = machines.expect(&format!("{SETUP} --dry-run"), 0, &["mkfs.ext4 -q /dev/sdb", r#""role":"qdisk""#]);
-    assert!(!plan.contains(r#""problem""#) && machines.file("n1").is_none(), "{plan}");
+    let plan =
+        machines.expect(&format!("{SETUP} --dry-run"), 0, &["mkfs.ext4 -q -O mmp /dev/sdb", r#""role":"qdisk""#]);
+    assert!(plan.matches(r#""problem""#).count() == 1 && plan.contains("Without LVM"), "{plan}");
+    assert!(machines.file("n1").is_none(), "{plan}");
 
     machines.run("n1", "echo No space left >/etc/quorate/full");
     let first = machines.expect(&format!("{SETUP} --yes"), 1, &["Test the reserv", "failed on n1", "No space left"]);
