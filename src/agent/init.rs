@@ -47,6 +47,8 @@ const CONSOLE: &str = "/dev/console";
 pub enum CannotStart {
     /// The configuration cannot be read.
     Read(String, std::io::Error),
+    /// The image has no configuration, and none is stored beside it.
+    Unconfigured,
     /// The configuration cannot be decoded.
     Blob(String, blob::BlobError),
     /// The node id cannot be determined.
@@ -76,6 +78,10 @@ impl fmt::Display for CannotStart {
                  {path}`"
             ),
             CannotStart::Read(path, why) => write!(f, "cannot read the configuration {path}: {why}"),
+            CannotStart::Unconfigured => f.write_str(
+                "this image has no configuration; run `quorate config compile FILE.toml -o quorate.cred` on another \
+                 machine, copy the result to EFI/BOOT/BOOTX64.EFI.extra.d/ on the image's disk, and boot again",
+            ),
             CannotStart::Blob(path, why) => write!(f, "{path}: {why}"),
             CannotStart::WhoAmI(seen) => write!(
                 f,
@@ -117,9 +123,11 @@ impl CannotStart {
             | CannotStart::Lock(_)
             | CannotStart::Cancelled => Exit::Start,
             CannotStart::Stale(_) => Exit::StaleBoot,
-            CannotStart::Read(..) | CannotStart::Blob(..) | CannotStart::WhoAmI(_) | CannotStart::NoSuchNode(_) => {
-                Exit::Config
-            }
+            CannotStart::Read(..)
+            | CannotStart::Unconfigured
+            | CannotStart::Blob(..)
+            | CannotStart::WhoAmI(_)
+            | CannotStart::NoSuchNode(_) => Exit::Config,
         }
     }
 }
@@ -281,8 +289,8 @@ pub fn first_process() -> ! {
 fn configure(consoles: &mut Consoles) -> Result<(Box<Cluster>, NodeId), CannotStart> {
     // The file in the image takes precedence, because it is covered by the image's signature and the file beside it is
     // not.
-    let beside = !Path::new(CONFIG_PATH).exists() && Path::new(CREDENTIAL_PATH).exists();
-    let path = if beside { CREDENTIAL_PATH } else { CONFIG_PATH };
+    let path = [CONFIG_PATH, CREDENTIAL_PATH].into_iter().find(|path| Path::new(path).exists());
+    let path = path.ok_or(CannotStart::Unconfigured)?;
     let mut cluster = read_config(path)?;
     warn_of_mode(path);
     // Loopback always has index 1.
