@@ -91,10 +91,23 @@ impl Release {
     }
 }
 
+/// Builds a candidate, and returns the directory of its files.
+pub fn candidate() -> Result<PathBuf> {
+    Release { candidate: true }.build()
+}
+
+/// The file of a release whose name ends like this. All files must have their checksums.
+pub fn file(release: &Path, ending: &str) -> Result<PathBuf> {
+    process::run(Command::new("sha256sum").args(["--check", "--quiet", CHECKSUMS]).current_dir(release))?;
+    let sums = fs::read_to_string(release.join(CHECKSUMS))?;
+    let name = sums.split_whitespace().find(|name| name.ends_with(ending));
+    Ok(release.join(name.with_context(|| format!("{} has no file *{ending}", release.display()))?))
+}
+
 /// Builds a candidate here, and another one in a fresh clone with other settings. Fails unless all their bytes are
 /// equal, and name no directory of this user.
 pub fn compare_two_builds() -> Result<()> {
-    let (first, scratch) = (Release { candidate: true }.build()?, tempfile::tempdir()?);
+    let (first, scratch) = (candidate()?, tempfile::tempdir()?);
     let target = scratch.path().join("target");
     process::run(git(paths::workspace(), &["clone", "--quiet", "."]).arg(scratch.path()))?;
     let mut second = Command::new("sh");

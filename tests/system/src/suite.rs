@@ -68,6 +68,7 @@ const IN_VMS: &[(&str, When, &str)] = &[
     ("vm::multipath", Full, "multipath --rounds 2"),
     ("vm::multipath-same-lun", Full, "multipath-same-lun --rounds 2"),
     ("vm::uefi", Full, "uefi"),
+    ("vm::release-image", Full, "release-image"),
     ("vm::debian", Full, "debian --suite bookworm"),
     ("vm::debian-with-dracut", Full, "debian --dracut --suite bookworm"),
     ("vm::multipath-debian", Full, "multipath-debian --suite bookworm"),

@@ -58,7 +58,9 @@ pub struct LabOptions {
     pub two_paths: bool,
     /// An installed system that the nodes boot in place of our image.
     pub installed: Option<Installed>,
-    /// QEMU attaches no disk to that system. It has a card that leads to the target, and logs in by itself.
+    /// A VHDX with the configuration, which the board's firmware boots in place of a new image.
+    pub image: Option<PathBuf>,
+    /// QEMU attaches no disk to the installed system. It has a card that leads to the target, and logs in by itself.
     pub own_initiator: bool,
     /// That initiator finds a second empty LUN, of twice the size.
     pub second_lun: bool,
@@ -83,6 +85,7 @@ impl Default for LabOptions {
             data_bytes: DATA_BYTES,
             two_paths: false,
             installed: None,
+            image: None,
             own_initiator: false,
             second_lun: false,
             two_cards: false,
@@ -213,10 +216,12 @@ impl Lab {
         toolbox::initramfs_with(&for_observer, &board, &own_kernel, &[], &setup, &tools)?;
         let images: Vec<(&Kernel, PathBuf)> =
             kernels.iter().zip((1..).map(|id| run.file(&format!("node{id}.cpio")))).collect();
-        let disk = run.file("node").with_added_extension(INSTALLED.extension());
+        let disk =
+            options.image.clone().unwrap_or_else(|| run.file("node").with_added_extension(INSTALLED.extension()));
         let firmware = board.firmware.as_ref().filter(|_| options.config.is_some());
         let guest = match &options.config {
             _ if options.installed.is_some() => Guest::System,
+            _ if options.image.is_some() => Guest::Agent,
             Some(config) => {
                 let (cluster, blob) = (&config.cluster()?, &config.blob()?);
                 extras = config.add_needs_to(extras)?;

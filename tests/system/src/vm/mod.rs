@@ -144,6 +144,12 @@ pub const SCENARIOS: &[Scenario] = &[
         trials: Vec::new,
         run: with_firmware,
     },
+    Scenario {
+        name: "release-image",
+        what: "the image of a release, given a configuration",
+        trials: Vec::new,
+        run: uefi::released,
+    },
     Scenario { name: "debian", what: "Debian with a GFS2 in /etc/fstab", trials: Vec::new, run: debian::run },
     Scenario {
         name: "setup",

@@ -1,5 +1,7 @@
 //! The options of a scenario in VMs, and the labs that they lead to.
 
+use std::path::PathBuf;
+
 use anyhow::Result;
 use argh::FromArgs;
 use quorate_guest::line::Lock;
@@ -30,6 +32,9 @@ pub struct Run {
     /// setup only: the machines log in to the target with open-iscsi
     #[argh(switch)]
     pub open_iscsi: bool,
+    /// setup and release-image only: take the package or the image from this directory of `cargo xtask release`
+    #[argh(option)]
+    pub release: Option<PathBuf>,
     /// use KVM even if the host has neither kvm_intel nor kvm_amd
     #[argh(switch)]
     pub kvm: bool,

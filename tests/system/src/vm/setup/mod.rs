@@ -17,6 +17,7 @@ use quorate_lab::vm::lab::{Lab, LabOptions};
 use xtask::board::Board;
 use xtask::package::deb;
 use xtask::paths::RunDir;
+use xtask::release;
 
 use super::Run;
 use admin::Admin;
@@ -84,7 +85,8 @@ fn stock_debian(run: &Run, files: &RunDir) -> Result<Installed> {
     let (name, packages) = if run.open_iscsi { guest::WITH_ISCSI } else { ("stock", "") };
     let tree = Tree::extended(&run.suite, name, &stock(packages), files)?;
     tree.add_unit("lab-terminal.service", terminal::UNIT)?;
-    into_disk(tree, &deb::package()?, files)
+    let package = run.release.as_ref().map_or_else(deb::package, |dir| release::file(dir, "_amd64.deb"))?;
+    into_disk(tree, &package, files)
 }
 
 /// The script that installs a stock system with these further packages.
