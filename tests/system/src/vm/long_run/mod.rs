@@ -83,12 +83,18 @@ impl Stage<'_> {
     fn play(&self, run: &Run, story: &mut Story) -> Result<()> {
         self.wait_whole()?;
         let (begun, mut deck, mut needless) = (Instant::now(), Deck::new(Dice::new(run.seed)), Vec::new());
-        let mut rounds = Ok(());
-        while rounds.is_ok() && begun.elapsed() < Duration::from_secs(60 * u64::from(run.minutes)) {
+        let (mut rounds, mut is_whole) = (Ok(()), true);
+        while is_whole && begun.elapsed() < Duration::from_secs(60 * u64::from(run.minutes)) {
             let faults = deck.draw();
             let name = faults.iter().map(Fault::to_string).collect::<Vec<_>>().join(", and ");
-            let reset = story.step(&name, |story| self.round(story, &faults));
-            rounds = reset.map(|nodes| needless.extend(nodes.iter().map(|id| format!("node {id} when {name}"))));
+            match story.step(&name, |story| self.round(story, &faults)) {
+                Ok(nodes) => needless.extend(nodes.iter().map(|id| format!("node {id} when {name}"))),
+                // The run has failed, but the rest of its time may find more.
+                Err(error) => {
+                    println!("FAILED: {error:#}");
+                    (rounds, is_whole) = (rounds.and(Err(error)), self.wait_whole().is_ok());
+                }
+            }
         }
         let ended = Instant::now();
         // The data matters most, also after a round from which the cluster has not recovered.
