@@ -42,6 +42,9 @@ use xtask::board::Board;
 
 pub use run::Run;
 
+/// Run in a system that is being installed.
+const QUICK_BOOT: &str = include_str!("quick-boot.sh");
+
 /// What `cargo xtask vm run NAME` plays. suite.rs says with which options the tests do.
 pub struct Scenario {
     pub name: &'static str,

@@ -11,7 +11,7 @@ use xtask::paths::RunDir;
 
 use super::NODES;
 use crate::vm::client::PAGE;
-use crate::vm::{Run, ledger, transcript};
+use crate::vm::{QUICK_BOOT, Run, ledger, transcript};
 
 const BOARD: &str = "debian";
 const DATA_BYTES: u64 = 256 << 20;
@@ -59,8 +59,11 @@ impl Stack {
         let script = include_str!("race.sh").replace("@PAGE@", PAGE).replace("@STACK@", own);
         tree.add_file("usr/local/bin/race", 0o755, script)?;
         ledger::install(&tree)?;
+        tree.run(QUICK_BOOT)?;
         match self {
             Stack::Quorate => {
+                // Both stacks are started by systemd, as they must be on disks that open-iscsi attaches.
+                tree.add_file("etc/quorate/late-start", 0o644, "")?;
                 tree.run("dpkg --purge dlm-controld")?;
                 tree.add_agent(&config, &Board::for_qemu(BOARD)?)?;
             }

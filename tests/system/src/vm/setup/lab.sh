@@ -114,6 +114,8 @@ iscsi() {
 	echo "InitiatorName=iqn.2016-01.test.quorate:node$n" >/etc/iscsi/initiatorname.iscsi
 	iscsiadm -m node -T "$target" -p "$portal,1" -o new
 	iscsiadm -m node -o update -n node.startup -v automatic
+	# The daemon has the old name, and a stop may take 90 s.
+	systemctl kill -s KILL iscsid || true
 	systemctl restart iscsid open-iscsi
 	iscsiadm -m node -o update -n node.startup -v "$1"
 	udevadm wait /dev/sda

@@ -19,7 +19,7 @@ use xtask::package::deb;
 use xtask::paths::RunDir;
 use xtask::release;
 
-use super::Run;
+use super::{QUICK_BOOT, Run};
 use admin::Admin;
 
 pub(super) const BOARD: &str = "debian";
@@ -43,13 +43,6 @@ rm -f /var/lib/dbus/machine-id
 truncate -s 0 /etc/machine-id /etc/resolv.conf
 echo 'Binary::apt::Dpkg::Progress-Fancy 0; Dpkg::Use-Pty 0; quiet 1;' >/etc/apt/apt.conf.d/lab
 apt-get -qq update
-# Under emulation each of these costs seconds at every boot.
-mkdir /etc/systemd/system-generators
-for name in debug getty gpt-auto hibernate-resume rc-local run ssh system-update sysv tpm2; do
-    ln -s /dev/null /etc/systemd/system-generators/systemd-$name-generator
-done
-systemctl -q mask ldconfig systemd-journal-catalog-update systemd-sysusers systemd-udev-load-credentials
-echo blacklist vga16fb >>/etc/modprobe.d/lab.conf
 "#;
 
 /// Boots three fresh machines, and runs a scenario on them.
@@ -100,7 +93,7 @@ pub(super) fn into_disk(tree: Tree, package: &Path, files: &RunDir) -> Result<In
     tree.add_file(&format!("opt/{}", name.display()), 0o644, fs::read(package)?)?;
     tree.add_file("usr/local/sbin/lab", 0o755, include_str!("lab.sh"))?;
     tree.add_file("tmp/prepare", 0o644, PREPARE)?;
-    tree.run("sh /tmp/prepare")?;
+    tree.run("sh /tmp/prepare").and_then(|()| tree.run(QUICK_BOOT))?;
     tree.into_disk_with_grub(&Board::for_qemu(BOARD)?, files)
 }
 

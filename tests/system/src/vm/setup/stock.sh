@@ -34,12 +34,6 @@ for hook in dmsetup fsck keymap resume thermal iscsi lvm2 xfs; do
 	rm -f /usr/share/initramfs-tools/hooks/$hook /usr/share/initramfs-tools/conf-hooks.d/$hook
 done
 
-# The VMs boot and log in often: leave out what only costs time.
-printf 'blacklist %s\n' kvm_amd ahci pcspkr psmouse i2c_i801 lpc_ich evdev \
-	button serio_raw qemu_fw_cfg >/etc/modprobe.d/lab.conf
-systemctl mask timers.target getty.target e2scrub_reap \
-	systemd-binfmt modprobe@drm modprobe@fuse modprobe@loop modprobe@dm_mod \
-	modprobe@efi_pstore dev-hugepages.mount dev-mqueue.mount \
-	sys-kernel-debug.mount sys-kernel-tracing.mount
+# The usual key exchange is slow under emulation.
 echo KexAlgorithms curve25519-sha256 >/etc/ssh/ssh_config.d/lab.conf
 command -v dracut || update-initramfs -u
