@@ -216,6 +216,7 @@ impl Services {
 pub struct Service {
     pub name: String,
     pub owner: Option<String>,
+    pub awaited: Option<String>,
     pub enabled: bool,
     pub frozen: bool,
     #[serde(default)]

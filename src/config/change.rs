@@ -132,18 +132,26 @@ pub fn step(before: &Cluster, after: &Cluster) -> Result<(), CheckError> {
     disks(before, after).and_then(|()| renames(before, after))
 }
 
-/// A new service with `outside` may be a removed one by another name, and can inherit the wait for one owner only.
+/// The wait for the evicted owner of a service with `outside` belongs to its name. If one name goes, the new ones
+/// inherit its owner (`planner::pruned`). No other way of resources from one such service to another is followed.
 fn renames(before: &Cluster, after: &Cluster) -> Result<(), CheckError> {
-    let only_in = |one: &Cluster, other: &Cluster| {
-        let is_missing = |service: &Service| other.services.iter().all(|it| it.name != service.name);
-        one.services.iter().filter(|service| service.outside && is_missing(service)).count()
-    };
-    if only_in(before, after) > 1 && only_in(after, before) > 0 {
-        return refuse!(
-            "service";
-            "several services with `outside` go and a new one comes, which could wait for only one of their owners";
-            "rename or remove them one at a time"
-        );
+    fn differing<'a>(one: &'a Cluster, other: &'a Cluster) -> impl Iterator<Item = Service> + 'a {
+        let is_same = |it: &Service| other.services.get(it.id()).is_some_and(|twin| twin.kinds().eq(it.kinds()));
+        one.services.iter().filter(move |service| service.outside && !is_same(service))
+    }
+    let givers = differing(before, after).count();
+    for giver in differing(before, after) {
+        let is_inherited = |taker: &Service| {
+            givers == 1 && after.services.get(giver.id()).is_none() && before.services.get(taker.id()).is_none()
+        };
+        if let Some(taker) = differing(after, before).find(|taker| taker.id() != giver.id() && !is_inherited(taker)) {
+            let (giver, taker) = (giver.name, taker.name);
+            return refuse!(
+                "service";
+                "{taker} may get resources of {giver}, and would not wait for an evicted node that still has them";
+                "change services with `outside` one at a time"
+            );
+        }
     }
     Ok(())
 }

@@ -105,9 +105,6 @@ impl Configs {
                 "cluster.version: version {staged} is already being agreed on; use a higher version"
             )));
         }
-        if node.followed().is_some() {
-            change::step(running, &cluster).map_err(because)?;
-        }
         self.examine(&cluster, node, running)
     }
 
@@ -117,6 +114,10 @@ impl Configs {
         change::secret_keys(running, cluster).map_err(because)?;
         programs::in_place(running, cluster)?;
         let settings = Settings::from_cluster(cluster);
+        // It may come from a node that is no member, and has not checked this. One that a view names is past refusal.
+        if node.followed().is_some() && node.wanted_config() != Some(settings.stamp()) {
+            change::step(running, cluster).map_err(because)?;
+        }
         if !node.may_stage(&settings) {
             return Err(because("another configuration is already being agreed on; try again when it is active"));
         }

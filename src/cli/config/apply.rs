@@ -48,7 +48,8 @@ pub(super) struct Apply {
     /// only show what would change
     #[argh(switch)]
     dry_run: bool,
-    /// apply it even if a running service is known not to start again, or a data disk seems wrong
+    /// apply it even if a running service is known not to start again, a service waits for an evicted node, or a data
+    /// disk seems wrong
     #[argh(switch)]
     force: bool,
     /// do not ask
@@ -84,12 +85,12 @@ impl Apply {
                 if !running.services.is_empty() {
                     self.refuse_losses(&losses(&running, cluster, &present, &agent.report()?))?;
                 }
-                if running.data != cluster.data {
-                    // A node that waits for a later configuration may have to skip some.
-                    let status: Status = agent.report()?;
-                    let step = status.gate_open.map_or(Ok(()), |_| change::step(&running, cluster));
-                    step.map_err(|why| (Exit::Config, format!("{}: {why}", path.display())))?;
-                    self.refuse_losses(&if status.emulated { Vec::new() } else { disks::mistakes(&running, cluster) })?;
+                // A node that waits for a later configuration may have to skip some.
+                let status: Status = agent.report()?;
+                let step = status.gate_open.map_or(Ok(()), |_| change::step(&running, cluster));
+                step.map_err(|why| (Exit::Config, format!("{}: {why}", path.display())))?;
+                if running.data != cluster.data && !status.emulated {
+                    self.refuse_losses(&disks::mistakes(&running, cluster))?;
                 }
                 services.extend(affected(&running, cluster, &present).map(|(name, _)| name));
                 lines = approvals(&running, cluster);

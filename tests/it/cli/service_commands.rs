@@ -119,6 +119,9 @@ fn an_operator_uses_every_command() {
     );
     operator.sets("my-vm3.runs", false);
     operator.types("services", 0, "web waiting -").finds_it_on(&[]);
+    let without = Cluster { version: 9, services: Default::default(), ..operator.0.cluster.clone() };
+    let line = format!("config apply --yes {}", operator.0.write_config("next", &without));
+    operator.types(&line, 5, "Service web may still run on my-vm3");
     operator.types("take-over my-vm3 -y", 0, "Accepted");
     operator.waits_for("web runs after the take-over", |json| json["services"][0]["state"] == "running");
     operator.finds_it_on(&[1]);

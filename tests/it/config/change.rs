@@ -84,18 +84,22 @@ fn data_disks_keep_their_ids_and_one_of_them_stays() {
 }
 
 #[test]
-fn services_with_effects_outside_are_renamed_one_at_a_time() {
-    // A capital letter is a service with `outside`.
-    let with = |names: &str| {
+fn services_with_effects_outside_change_one_at_a_time() {
+    // A word is a name and a unit. A service whose name is a capital has `outside`.
+    let with = |services: &str| {
         let mut text = std::fs::read_to_string("configs/five-node.toml").unwrap();
-        for name in names.chars() {
-            text += &format!("[[service]]\nname = \"{name}\"\noutside = {}\n", name.is_uppercase());
-            text += &format!("[[service.resource]]\nkind = \"unit\"\nunit = \"{name}.service\"\n");
+        for (name, unit) in services.split(' ').map(|word| word.split_at(1)) {
+            text += &format!("[[service]]\nname = \"{name}\"\noutside = {}\n", name == name.to_uppercase());
+            text += &format!("[[service.resource]]\nkind = \"unit\"\nunit = \"u{unit}.service\"\n");
         }
         quorate::config::schema::text::cluster(&text).unwrap()
     };
-    for (after, is_allowed) in [("AXcd", true), ("ABxy", true), ("x", true), ("XYcd", false), ("Xcd", false)] {
-        assert_eq!(change::step(&with("ABcd"), &with(after)).is_ok(), is_allowed, "{after}");
+    let is_allowed = |after| change::step(&with("A1 B2 c3 d4"), &with(after)).is_ok();
+    for after in ["X1 B2 c3 d4", "A5 B2 c3 d4", "A1 B2 X5 Y6", "A1 B2 x3 y4", "c3"] {
+        assert!(is_allowed(after), "{after}");
+    }
+    for after in ["X1 Y2", "X1", "B1 X2", "A2 B1", "A5 B2 X1", "B1"] {
+        assert!(!is_allowed(after), "{after}");
     }
 }
 
