@@ -188,6 +188,7 @@ fn daemon(options: &AgentCommand) -> CannotStart {
         clock::random_u64();
         match cluster.fencing.watchdog.filter(|_| options.emulate.is_some()) {
             Some(emulated) => watchdog::emulate(emulated.timeout_s).map_err(CannotStart::Runtime)?,
+            None if options.emulate.is_some() && options.watchdog.is_none() => {}
             None => watchdog::arm(options.watchdog.as_deref().unwrap_or(if exits { "none" } else { WATCHDOG })),
         }
         watchdog::suit(&cluster).map_err(CannotStart::Watchdog)?;

@@ -17,7 +17,7 @@ const FEEDING_MS_MAX: u64 = 500;
 /// Opens the watchdog, unless the path is `none`.
 pub fn arm(path: &str) {
     if path == "none" {
-        return;
+        return log::info!("no watchdog is used, as /etc/quorate/no-watchdog or the options ask");
     }
     match Watchdog::open(path, WATCHDOG_S, clock::boottime_ms()) {
         Ok(watchdog) => {

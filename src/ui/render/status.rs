@@ -162,7 +162,7 @@ fn warnings(snapshot: &Snapshot<'_>, mut emit: impl FnMut(fmt::Arguments<'_>) ->
     } else if !snapshot.agent.has_watchdog {
         emit(format_args!(
             "the agent has no watchdog: if it hangs or is killed, this machine is fenced but not reset, and its \
-             daemons keep running. `dmesg | grep watchdog` may say why"
+             daemons keep running. The log of its start says why"
         ))?;
     }
     let cluster = snapshot.agent.cluster;

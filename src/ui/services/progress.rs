@@ -62,7 +62,7 @@ pub fn answer(command: &ServiceCommand, snapshot: &Snapshot<'_>, out: &mut dyn W
     }?;
     let should_last = matches!(request.verb, Verb::Stop | Verb::Freeze | Verb::Drain);
     if progress == Done && should_last && snapshot.agent.cluster.qdisk.is_none() {
-        writeln!(out, "There is no quorum disk, so this is forgotten if all nodes are down at once.")?;
+        writeln!(out, "There is no quorum disk, so this is forgotten if most nodes reboot at once.")?;
     }
     Ok(progress)
 }
