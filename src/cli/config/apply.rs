@@ -86,10 +86,12 @@ impl Apply {
                     self.refuse_losses(&losses(&running, cluster, &present, &agent.report()?))?;
                 }
                 // A node that waits for a later configuration may have to skip some.
-                let status: Status = agent.report()?;
-                let step = status.gate_open.map_or(Ok(()), |_| change::step(&running, cluster));
-                step.map_err(|why| (Exit::Config, format!("{}: {why}", path.display())))?;
-                if running.data != cluster.data && !status.emulated {
+                if let Err(why) = change::step(&running, cluster)
+                    && agent.report::<Status>()?.gate_open.is_some()
+                {
+                    return Err((Exit::Config, format!("{}: {why}", path.display())));
+                }
+                if running.data != cluster.data && !agent.report::<Status>()?.emulated {
                     self.refuse_losses(&disks::mistakes(&running, cluster))?;
                 }
                 services.extend(affected(&running, cluster, &present).map(|(name, _)| name));
