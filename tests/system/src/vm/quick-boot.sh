@@ -1,7 +1,7 @@
 # The VMs boot often, and under emulation each of these costs seconds.
 set -e
 printf 'blacklist %s\n' kvm_amd ahci pcspkr psmouse i2c_i801 lpc_ich evdev \
-	button serio_raw qemu_fw_cfg vga16fb >/etc/modprobe.d/lab.conf
+	button serio_raw qemu_fw_cfg vga16fb cfg80211 >/etc/modprobe.d/lab.conf
 systemctl -q mask timers.target getty.target e2scrub_reap \
 	systemd-binfmt modprobe@drm modprobe@fuse modprobe@loop modprobe@dm_mod \
 	modprobe@efi_pstore dev-hugepages.mount dev-mqueue.mount \

@@ -11,18 +11,26 @@ is_ready() {
 
 # SBD gets its default times: 5 s for the watchdog, and 10 s for a message.
 prepare() {
-	! has_sbd || sbd -d "$spare" create
+	has_sbd || return 0
+	sbd -d "$spare" create
+	# Nodes that start together would take the same slot.
+	for node in node1 node2 node3; do sbd -d "$spare" allocate $node; done
 }
 
 start_node() {
+	units='corosync pacemaker'
 	if has_sbd; then
 		echo "SBD_DEVICE=$spare" >>/etc/default/sbd
-		systemctl -q enable sbd
+		units="$units sbd"
 	fi
-	systemctl -q enable --now corosync pacemaker
+	# Otherwise the helper for init scripts has systemd reload six times.
+	SYSTEMCTL_SKIP_SYSV=1 systemctl -q enable $units
+	systemctl start pacemaker || ! journalctl -n 30 -o cat
 }
 
 start_load() {
+	# Under emulation the check of the schema makes the CIB start so late that the fencer gives it up.
+	cibadmin --modify --xml-text '<cib validate-with="none"/>'
 	crm_attribute --type op_defaults --name timeout --update 90s
 	crm_attribute --type rsc_defaults --name resource-stickiness --update 100
 	[ "$1" = web ] || crm_attribute --name no-quorum-policy --update freeze
