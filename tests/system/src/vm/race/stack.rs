@@ -32,7 +32,7 @@ pub enum Stack {
     Quorate,
     /// Pacemaker and Corosync, with fence_scsi.
     FenceScsi,
-    /// The same with SBD on the LUN that is otherwise the quorum disk.
+    /// Pacemaker and Corosync, with SBD on the LUN that is otherwise the quorum disk.
     Sbd,
 }
 
