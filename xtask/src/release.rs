@@ -18,8 +18,7 @@ use crate::{build, paths, process, test};
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const EVIDENCE: &str = "docs/reference/evidence.md";
 /// Everything but documents and tests, as pathspecs of git.
-const SHIPPED: [&str; 7] =
-    [".", ":!docs", ":!tests", ":!xtask/src/test", ":!xtask/src/tools", ":!.github", ":(exclude,glob)*.md"];
+const SHIPPED: [&str; 5] = [".", ":!docs", ":!tests", ":!.github", ":(exclude,glob)*.md"];
 /// The boards and formats of the images.
 const IMAGES: [(&str, Format); 2] = [("uefi", Format::Qcow2), ("hyperv-gen2", Format::Vhdx)];
 const CHECKSUMS: &str = "SHA256SUMS";
@@ -130,30 +129,24 @@ fn check_clean(root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The page must name a commit with the same shipped code, and have a row for each of these tests that says that it has
-/// passed on such a commit. The run takes days, and a test that is repaired on the way does not void the others.
+/// The page must name a commit with the same shipped code, and have a row for each of these tests that says
+/// that it has passed on that commit.
 fn check_evidence(root: &Path, tests: &[String]) -> Result<()> {
     let page = fs::read_to_string(root.join(EVIDENCE))?;
-    let is_hash = |it: &str| it.len() >= 8 && it.chars().all(|digit| digit.is_ascii_hexdigit());
-    let changed_since = |commit| text(git(root, &["diff", "--name-only", commit, "HEAD", "--"]).args(SHIPPED));
     let commit = page.lines().find_map(|line| line.strip_prefix("Commit: `")?.strip_suffix('`'));
-    let commit =
-        commit.filter(|it| is_hash(it)).with_context(|| format!("{EVIDENCE} has no line \"Commit: `HASH`\""))?;
-    let changed = changed_since(commit)?;
+    let commit = commit.filter(|it| it.len() >= 8 && it.chars().all(|digit| digit.is_ascii_hexdigit()));
+    let commit = commit.with_context(|| format!("{EVIDENCE} has no line \"Commit: `HASH`\""))?;
+    let changed = text(git(root, &["diff", "--name-only", commit, "HEAD", "--"]).args(SHIPPED))?;
     ensure!(changed.is_empty(), "these have changed since {commit}, so the tests must run again:\n{changed}");
-    let mut passed = BTreeSet::new();
-    for line in page.lines() {
+    let rows: Vec<Vec<&str>> = page.lines().map(|line| line.split('|').map(str::trim).collect()).collect();
+    let shows = |row: &[&str], name: &str| match *row {
         // A test that has failed before it passed needs its cause on the page, which only a reader can judge.
-        if let ["", test, result, _, at, ..] = line.split('|').map(str::trim).collect::<Vec<_>>()[..]
-            && result.contains(" passed")
-            && is_hash(at)
-            && changed_since(at)?.is_empty()
-        {
-            passed.insert(test);
-        }
-    }
-    let open: Vec<&str> = tests.iter().map(String::as_str).filter(|test| !passed.contains(test)).collect();
-    ensure!(open.is_empty(), "{EVIDENCE} does not say that these have passed with this code:\n{}", open.join("\n"));
+        ["", test, result, _, at, ..] => test == name && result.contains(" passed") && at == &commit[..8],
+        _ => false,
+    };
+    let open: Vec<&str> =
+        tests.iter().map(String::as_str).filter(|it| !rows.iter().any(|row| shows(row, it))).collect();
+    ensure!(open.is_empty(), "{EVIDENCE} does not say that these have passed on {commit}:\n{}", open.join("\n"));
     Ok(())
 }
 
@@ -220,9 +213,6 @@ mod tests {
         }
         assert_eq!(commit(EVIDENCE, &page), "released");
         assert_eq!(commit("docs/README.md", "1"), "released");
-        let with_head = || page.replacen(&hash, run(&["rev-parse", "--short=8", "HEAD"]).trim_end(), 1);
-        assert_eq!(commit(EVIDENCE, &with_head()), "released");
         assert!(commit("src/main.rs", "2").ends_with("run again:\nsrc/main.rs\n"));
-        assert!(commit(EVIDENCE, &with_head()).ends_with("\nvm::five"), "the row is about older code");
     }
 }
