@@ -1,6 +1,7 @@
 //! Configurations that are applied to a running cluster of real agents: programs in them, heuristics, removed nodes,
 //! and the cluster key.
 
+use quorate::api::Client;
 use quorate::cluster::Settings;
 use quorate::config::build::LAB_TIMING;
 use quorate::config::{Cluster, Heuristic, Probe};
@@ -127,4 +128,19 @@ fn a_node_with_another_key_is_reported() {
         let printed = unwrapped(&lab.quorate(1, &[topic]).1);
         assert!(printed.contains(&named), "{topic}: {printed}");
     }
+}
+
+/// A configuration can reach an agent without the checks of the command: from a console, or from a peer.
+#[test]
+fn a_member_checks_the_step_from_its_own_configuration() {
+    let lab = Lab::new("step", 2, |_| ());
+    let mut agents = lab.start_all();
+    let mut next = Cluster { version: 2, ..lab.cluster.clone() };
+    next.data[0].id = Some(2);
+    let file = lab.write_config("next", &next);
+    let (code, _, why) = lab.quorate(1, &["config", "apply", "--dry-run", &file]);
+    assert!(code == Some(5) && why.contains("data[1].id"), "{why}");
+
+    Client::new(Some(&lab.socket(1))).command(format!("config apply {file}")).unwrap();
+    agents[0].wait_line("refused: data[1].id");
 }
