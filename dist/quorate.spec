@@ -30,7 +30,7 @@ by persistent reservations. Only then may the shared disks be mounted.
 Summary: Cockpit page for quorate clusters
 Group: System/Base
 BuildArch: noarch
-Requires: cockpit-bridge, cockpit-system, quorate = %{version}-%{release}
+Requires: cockpit-bridge, cockpit-system, quorate >= %{version}-%{release}
 
 %description -n cockpit-quorate
 Shows quorum, nodes, disks, services and events of a cluster in the Cockpit web

@@ -31,7 +31,8 @@ const STEADY: Duration = Duration::from_secs(2);
 /// Restart the agents or reboot the machines, one after the other. Waits for health in between, and stops at the first
 /// trouble. Exit code 1: refused or stopped; 7: a node was not back in time.
 #[derive(FromArgs, ArgsInfo, Debug)]
-#[argh(subcommand, name = "rolling", example = "quorate rolling restart --before 'apt-get install -y quorate'")]
+#[argh(subcommand, name = "rolling")]
+#[argh(example = "quorate rolling restart --before 'apt-get install -y /root/quorate.deb'")]
 pub struct RollingCommand {
     /// restart or reboot
     #[argh(positional)]
