@@ -79,5 +79,5 @@ set -- remove
 %doc /usr/share/doc/cockpit-quorate
 
 %changelog
-* Tue Nov 14 2023 The quorate authors <authors@quorate.invalid> - @VERSION@-1
+* @DATE@ The quorate authors <authors@quorate.invalid> - @VERSION@-1
 - See /usr/share/doc/quorate/changelog.gz.

@@ -1,4 +1,4 @@
-//! CHANGELOG.md, from which the packages get their list of changes and the manual its date.
+//! CHANGELOG.md, from which the packages get their list of changes and their date.
 //!
 //! A release begins with `## VERSION, YYYY-MM-DD`, the latest first. Its changes are the items of its lists.
 
@@ -33,9 +33,9 @@ fn entries() -> Result<Vec<Entry>> {
     Ok(entries)
 }
 
-/// The date of this version, as a manual page has it.
-pub fn date() -> Result<String> {
-    formatted(&entries()?[0].date, "+%B %-d, %Y")
+/// The date of this version, in a format of date(1).
+pub fn date(format: &str) -> Result<String> {
+    formatted(&entries()?[0].date, format)
 }
 
 /// All releases in the format of deb-changelog(5).

@@ -25,8 +25,6 @@ pub struct Deb {
     out: Option<PathBuf>,
 }
 
-/// The modification time of all files, fixed for reproducible packages.
-pub(super) const TIME: &str = "1700000000";
 /// The path of the binary.
 const BINARY: &str = "usr/sbin/quorate";
 /// The path of the documentation.
@@ -99,12 +97,16 @@ fn pack(name: &str, source: &str, out: &Path, add: impl FnOnce(&Path) -> Result<
     let text = fs::read_to_string(&control)?;
     let text = text.replace("@VERSION@", env!("CARGO_PKG_VERSION"));
     fs::write(control, text.replace("@KIB@", &(kib(&tree)?).to_string()))?;
+    // All files get the date of the release, so that the package is reproducible.
+    let time = changelog::date("+%s")?;
+    let touch = ["-exec", "touch", "--no-dereference", &format!("--date=@{time}"), "{}", "+"];
+    process::output(Command::new("find").arg(&tree).args(touch))?;
     process::output(
         Command::new("dpkg-deb")
             .args(["--root-owner-group", "-Zxz", "--build"])
             .arg(&tree)
             .arg(out)
-            .env("SOURCE_DATE_EPOCH", TIME),
+            .env("SOURCE_DATE_EPOCH", time),
     )
     .map(drop)
 }

@@ -7,7 +7,7 @@ use anyhow::Result;
 use argh::FromArgs;
 use fs_err as fs;
 
-use super::deb;
+use super::{changelog, deb};
 use crate::{apt, paths, process};
 
 /// Build the rpm packages quorate and cockpit-quorate.
@@ -35,7 +35,8 @@ pub fn both(dir: &Path) -> Result<[PathBuf; 2]> {
     for (deb, tree) in deb::both(top)?.iter().zip(["trees/agent", "trees/page"]) {
         process::output(Command::new("dpkg-deb").arg("--raw-extract").arg(deb).arg(top.join(tree)))?;
     }
-    let mut spec = fs::read_to_string(dist.join("quorate.spec"))?.replace("@VERSION@", version);
+    let spec = fs::read_to_string(dist.join("quorate.spec"))?.replace("@VERSION@", version);
+    let mut spec = spec.replace("@DATE@", &changelog::date("+%a %b %d %Y")?);
     for name in ["postinst", "prerm", "postrm"] {
         let script = fs::read_to_string(dist.join("debian/DEBIAN").join(name))?.replace('%', "%%");
         // Like Debian's helper, an upgrade keeps a unit disabled. rpm counts the installed versions.
@@ -45,7 +46,7 @@ pub fn both(dir: &Path) -> Result<[PathBuf; 2]> {
     fs::write(top.join("spec"), spec)?;
     fs::create_dir_all(dir)?;
     let mut build = Command::new("rpmbuild");
-    build.arg("-bb").arg(top.join("spec")).env("SOURCE_DATE_EPOCH", deb::TIME);
+    build.arg("-bb").arg(top.join("spec")).env("SOURCE_DATE_EPOCH", changelog::date("+%s")?);
     for (name, path) in [("_topdir", top), ("_dbpath", top), ("_rpmdir", &std::path::absolute(dir)?)] {
         build.arg(format!("--define={name} {}", path.display()));
     }

@@ -108,7 +108,7 @@ impl Commands {
 /// quorate(8)
 fn command_page(commands: &Commands) -> Result<String> {
     let purpose = "membership, quorum and SCSI-3 fencing for a cluster on shared disks";
-    let mut page = Page::new(&changelog::date()?, ("quorate", 8), purpose);
+    let mut page = Page::new(&changelog::date("+%B %-d, %Y")?, ("quorate", 8), purpose);
     page.section("SYNOPSIS");
     page.line(".Nm\n.Ar command\n.Op Ar argument ...");
     page.section("DESCRIPTION");
@@ -305,7 +305,8 @@ fn configuration() -> Result<String> {
 /// keys.
 fn configuration_page() -> Result<String> {
     let document = configuration()?;
-    let mut page = Page::new(&changelog::date()?, ("quorate.toml", 5), "quorate cluster configuration file");
+    let mut page =
+        Page::new(&changelog::date("+%B %-d, %Y")?, ("quorate.toml", 5), "quorate cluster configuration file");
     page.section("DESCRIPTION");
     for paragraph in [
         "One TOML file describes a cluster, and is the same for all its nodes. `quorate config check` checks it, and \
