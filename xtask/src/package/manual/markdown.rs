@@ -52,13 +52,17 @@ pub fn write(page: &mut Page, text: &str) -> Result<()> {
         } else if line.starts_with('|') {
             table(page, &block(line, &|line| line.starts_with('|')));
         } else {
-            let lines = block(line, &|line| {
-                !line.trim().is_empty() && !line.starts_with('|') && !line.starts_with("    ") && !line.starts_with('#')
-            });
+            let lines = block(line, &|line| !ends_paragraph(line));
             page.paragraph(&lines.join(" "));
         }
     }
     Ok(())
+}
+
+/// Each item of a list becomes a paragraph of its own.
+fn ends_paragraph(line: &str) -> bool {
+    let is_numbered = line.split_once(". ").is_some_and(|(number, _)| number.parse::<u8>().is_ok());
+    is_numbered || line.trim().is_empty() || ["|", "    ", "#", "- "].iter().any(|start| line.starts_with(start))
 }
 
 /// Writes a table as a list, with the first column as its tags.

@@ -192,7 +192,8 @@ fn closing(page: &mut Page) {
             "Links to quorate, which acts as the RHCS tool of that name (Debian package).",
         ),
         ("/run/quorate/quorate", "The agent's socket. `--socket` takes another name in /run/quorate, or a path."),
-        ("/usr/share/doc/quorate", "Further documentation (Debian package): README.md lists it."),
+        ("/usr/share/doc/quorate", "The documents, which messages call docs/. README.md lists them."),
+        ("/usr/share/doc/quorate/examples", "Example configurations, which the documents call configs/."),
     ] {
         page.raw_item(&format!("Pa {}", argument(path)));
         page.paragraph(what);
