@@ -69,7 +69,11 @@ impl Release {
         }
         fs::create_dir_all(&out)?;
         eprintln!("building the binary and the packages");
-        fs::copy(build::binary()?, out.join(format!("quorate-{VERSION}-x86_64")))?;
+        let binary = build::binary()?;
+        if !self.candidate {
+            check_binary(root, &binary)?;
+        }
+        fs::copy(binary, out.join(format!("quorate-{VERSION}-x86_64")))?;
         deb::both(&out)?;
         rpm::both(&out)?;
         let mut kernels = BTreeSet::new();
@@ -150,6 +154,17 @@ fn check_evidence(root: &Path, tests: &[String]) -> Result<()> {
     Ok(())
 }
 
+/// Another compiler or C library makes a binary from the tested code that no test has run.
+fn check_binary(root: &Path, binary: &Path) -> Result<()> {
+    let printed = text(Command::new("sha256sum").arg(binary))?;
+    let line = format!("Binary: `{}`", printed.split(' ').next().unwrap_or_default());
+    ensure!(
+        fs::read_to_string(root.join(EVIDENCE))?.lines().any(|it| it == line),
+        "{EVIDENCE} has no line \"{line}\"; build with the compiler and the C library of its tests"
+    );
+    Ok(())
+}
+
 /// Lists all that is in the files but not in this repository.
 fn parts(kernels: &BTreeSet<String>) -> Result<String> {
     let mut tree = build::cargo(&["tree", "--locked", "--package", "quorate", "--target", build::TRIPLE]);
@@ -214,5 +229,18 @@ mod tests {
         assert_eq!(commit(EVIDENCE, &page), "released");
         assert_eq!(commit("docs/README.md", "1"), "released");
         assert!(commit("src/main.rs", "2").ends_with("run again:\nsrc/main.rs\n"));
+    }
+
+    #[test]
+    fn only_the_tested_binary_is_released() {
+        let dir = tempfile::tempdir().unwrap();
+        let (page, binary) = (dir.path().join(EVIDENCE), dir.path().join("quorate"));
+        fs::create_dir_all(page.parent().unwrap()).unwrap();
+        // The checksum of "abc", from FIPS 180-2.
+        fs::write(page, "Binary: `ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad`\n").unwrap();
+        for (bytes, is_tested) in [("abc", true), ("abd", false)] {
+            fs::write(&binary, bytes).unwrap();
+            assert_eq!(check_binary(dir.path(), &binary).is_ok(), is_tested);
+        }
     }
 }
