@@ -15,7 +15,7 @@ Name: quorate
 Version: @VERSION@
 Release: 1
 Summary: Membership, quorum and fencing for machines on shared disks
-License: MIT OR Apache-2.0
+License: Apache-2.0 AND BSD-3-Clause AND LGPL-2.1-or-later AND MIT AND Zlib
 Group: System/Base
 Packager: The quorate authors <authors@quorate.invalid>
 Requires: systemd, kmod, gawk, diffutils, findutils
@@ -28,6 +28,7 @@ by persistent reservations. Only then may the shared disks be mounted.
 
 %package -n cockpit-quorate
 Summary: Cockpit page for quorate clusters
+License: MIT OR Apache-2.0
 Group: System/Base
 BuildArch: noarch
 Requires: cockpit-bridge, cockpit-system, quorate >= %{version}-%{release}
@@ -42,6 +43,11 @@ cd %{buildroot}
 rm -r DEBIAN etc/needrestart usr/share/initramfs-tools usr/share/lintian
 mv usr/share/zsh/vendor-completions usr/share/zsh/site-functions
 mkdir etc/quorate
+# Unlike documents, licences are installed everywhere.
+install -D -m 644 -t usr/share/licenses/quorate usr/share/doc/quorate/copyright \
+    /usr/share/common-licenses/Apache-2.0 /usr/share/common-licenses/LGPL-2.1
+install -D -m 644 -t usr/share/licenses/cockpit-quorate usr/share/doc/quorate/copyright
+find . -exec touch --no-dereference --date=@$SOURCE_DATE_EPOCH {} +
 
 %post
 versions=$1
@@ -71,11 +77,13 @@ set -- remove
 /usr/share/bash-completion/*/*
 /usr/share/fish/*/*
 /usr/share/zsh/*/*
+%license /usr/share/licenses/quorate
 %doc /usr/share/doc/quorate
 %doc /usr/share/man/*/*
 
 %files -n cockpit-quorate
 /usr/share/cockpit/quorate
+%license /usr/share/licenses/cockpit-quorate
 %doc /usr/share/doc/cockpit-quorate
 
 %changelog

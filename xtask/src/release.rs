@@ -21,9 +21,11 @@ const EVIDENCE: &str = "docs/reference/evidence.md";
 const SHIPPED: [&str; 5] = [".", ":!docs", ":!tests", ":!.github", ":(exclude,glob)*.md"];
 /// The boards and formats of the images.
 const IMAGES: [(&str, Format); 2] = [("uefi", Format::Qcow2), ("hyperv-gen2", Format::Vhdx)];
+/// The licences that dist/copyright names, and whose text must come with the files.
+const LICENCES: [&str; 3] = ["Apache-2.0", "GPL-2", "LGPL-2.1"];
 const CHECKSUMS: &str = "SHA256SUMS";
 
-/// Build the binary, the packages and the images of a release, with a list of their parts and their checksums.
+/// Build the binary, the packages and the images of a release, with their source, parts, licences and checksums.
 ///
 /// The build is reproducible if the commit, the compiler and the Debian packages are unchanged.
 #[derive(FromArgs)]
@@ -85,9 +87,12 @@ impl Release {
             Contents { board: &board, kernel: &kernel, extras: &extras }.bootable(format, &image, None)?;
             kernels.insert(found_in(&kernel.vmlinux, r"Linux version .*\KDebian [0-9][^ ]*")?);
         }
-        for file in ["CHANGELOG.md", "dist/copyright", EVIDENCE].map(|file| root.join(file)) {
-            fs::copy(&file, out.join(file.file_name().unwrap_or_default()))?;
+        let licences = LICENCES.map(|name| Path::new("/usr/share/common-licenses").join(name));
+        for file in ["CHANGELOG.md", "dist/copyright", EVIDENCE].map(|file| root.join(file)).iter().chain(&licences) {
+            fs::copy(file, out.join(file.file_name().unwrap_or_default()))?;
         }
+        let (prefix, source) = (format!("--prefix=quorate-{VERSION}/"), out.join(format!("quorate-{VERSION}.tar.gz")));
+        process::run(git(root, &["archive", &prefix, "HEAD", "--output"]).arg(source))?;
         fs::write(out.join("parts.txt"), parts(&kernels)?)?;
         let sums = text(Command::new("sh").args(["-c", "sha256sum -- *"]).env("LC_ALL", "C").current_dir(&out))?;
         fs::write(out.join(CHECKSUMS), sums)?;
