@@ -160,9 +160,11 @@ impl Detector {
         self.seen_until_ms(cx, node) >= Some(cx.now_ms)
     }
 
-    /// Has this peer echoed a heartbeat of the last half suspect time?
+    /// Has this peer echoed a heartbeat of the last half suspect time, and of the last tolerated pause? The second bound
+    /// is the shorter one if heartbeats are rare. With it, no peer behind a cut is punctual when the first one is lost.
     pub fn is_punctual(&self, cx: &Cx, node: NodeId) -> bool {
-        self.echoed_ms(node).is_some_and(|at_ms| cx.now_ms <= at_ms + cx.suspect_ms() / 2)
+        let recent_ms = cx.settings.timing.tolerated_pause_ms().min(cx.suspect_ms() / 2);
+        self.echoed_ms(node).is_some_and(|at_ms| cx.now_ms <= at_ms + recent_ms)
     }
 
     /// Has no frame of this peer's session been recorded?

@@ -222,8 +222,8 @@ impl Outage {
     ///
     /// A partition cuts off all remote nodes at once, but their timeouts expire up to two heartbeats apart. If this
     /// node acted on the first, it would count the rest as its own side, mistake that side for the stronger one, and
-    /// evict working nodes. So it waits while any live peer has been silent for half the suspect time. Packet loss can
-    /// look the same, so the wait is capped at one suspect time, or the peer's tolerated pause if that is longer.
+    /// evict working nodes. So it waits while any live peer is not punctual. Packet loss can look the same, so the
+    /// wait is capped at one suspect time, or the peer's tolerated pause if that is longer.
     ///
     /// After an outage of the network or of the quorum disk, members are not evicted before `grace_until_ms`.
     pub(super) fn expects_more_losses(&self, cx: &Cx, state: &State, detector: &Detector, since_ms: u64) -> bool {

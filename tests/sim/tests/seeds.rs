@@ -19,7 +19,7 @@ fn play(seeds: impl Iterator<Item = u64> + Send + 'static) {
 /// Each of these seeds revealed a bug in the core.
 #[test]
 fn kept_seeds_hold() {
-    const KEPT: [(u64, &str); 15] = [
+    const KEPT: [(u64, &str); 16] = [
         (8, "a later history restarted its terms at zero, so they superseded no earlier term"),
         (607, "a joiner that did not yet hear its coordinator's echo proposed, and evicted it"),
         (315, "members fought over a live view and evicted each other, round after round"),
@@ -38,6 +38,7 @@ fn kept_seeds_hold() {
         ),
         (481944608, "a signed disk with a damaged header and a damaged slot was never used again"),
         (4004869, "a probe of the abort succeeded at last, and the target stayed refused"),
+        (50002619, "with rare heartbeats the first peers behind a cut were lost before the others were in doubt"),
     ];
     play(KEPT.iter().map(|(seed, _)| *seed));
 }
