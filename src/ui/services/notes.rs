@@ -23,6 +23,12 @@ pub type Emit<'a> = &'a mut dyn FnMut(Arguments<'_>) -> fmt::Result;
 pub fn write(row: &Row<'_>, out: &mut dyn Write) -> fmt::Result {
     let (name, snapshot) = (row.name(), row.snapshot);
     each(row, &mut |note| writeln!(out, "{name}: {note}"))?;
+    // A node whose pause has already ended has no obstacle that would tell of its failure.
+    let recovered = row.nodes_with(|report| report.give_ups > 0 && report.obstacle.is_none()).without(row.holders());
+    if let Some((node, failure)) = recovered.iter().find_map(|node| Some((node, row.report(node).failure?))) {
+        let (on, what) = (snapshot.name(node), WithNames(snapshot, (row.service.id(), failure)));
+        writeln!(out, "{name}: last failure on {on}: {what}. After a repair, `service start {name}` clears it.")?;
+    }
     // As long as another node can take over, the normal obstacles would only hide the faults.
     let all = row.next().is_none() && !row.has(Flags::STOPPED);
     let is_normal = |obstacle| matches!(obstacle, Obstacle::NotMember | Obstacle::Drained | Obstacle::Apart(_));

@@ -14,7 +14,6 @@ use crate::base::{NodeId, NodeSet};
 use crate::cluster::services::ServiceRefused::NoDisk;
 use crate::cluster::status::Stage;
 use crate::cluster::trace::{ServiceEvent, Trace};
-use crate::ui::messages::WithNames;
 use crate::ui::messages::services::some_nodes;
 use crate::ui::reply::{Outcome, outcome};
 use crate::ui::request::{Request, ServiceCommand};
@@ -71,7 +70,7 @@ pub fn answer(command: &ServiceCommand, snapshot: &Snapshot<'_>, out: &mut dyn W
 pub fn settled(name: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
     let mut print = |state, text: &str| outcome(state, text, out);
     let Some(row) = Row::named(snapshot, name) else {
-        return print(Failed, "The configuration has no such service any more.");
+        return print(Failed, "The configuration has no such service.");
     };
     if !all_know(snapshot) {
         return print(Waiting, UNCONFIRMED);
@@ -237,13 +236,6 @@ fn describe(progress: Progress, row: &Row<'_>, out: &mut dyn Write) -> Outcome {
         notes::write(row, out)?;
     } else if progress == Waiting {
         notes::each(row, &mut |note| writeln!(out, "{name}: {note}"))?;
-    }
-    // A node whose pause has already ended has no obstacle that would tell of its failure.
-    let recovered = row.nodes_with(|report| report.give_ups > 0 && report.obstacle.is_none()).without(row.holders());
-    let last = recovered.first().filter(|_| progress == Failed);
-    if let Some((node, failure)) = last.and_then(|node| Some((node, row.report(node).failure?))) {
-        let what = WithNames(snapshot, (row.service.id(), failure));
-        writeln!(out, "{name}: last failure on {}: {what}.", snapshot.name(node))?;
     }
     Ok(progress)
 }
