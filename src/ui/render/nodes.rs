@@ -44,10 +44,18 @@ fn lack(snapshot: &Snapshot<'_>, node: &NodeStatus) -> &'static str {
     }
 }
 
+/// The widest column of names that leaves room for the others.
+const NAME_COLUMNS_MAX: usize = 22;
+
+/// The device of the quorum disk, unless it is too long for the table, as a WWID is.
+fn qdisk_name<'a>(snapshot: &'a Snapshot<'_>) -> &'a str {
+    Some(snapshot.qdisk_device()).filter(|device| device.len() <= NAME_COLUMNS_MAX).unwrap_or("qdisk")
+}
+
 /// Width of the column of names.
 fn name_width(snapshot: &Snapshot<'_>) -> usize {
     let names = snapshot.agent.cluster.nodes.iter().map(|node| node.name.len());
-    names.chain([snapshot.qdisk_device().len(), 8]).max().unwrap_or(8).min(22)
+    names.chain([qdisk_name(snapshot).len(), 8]).max().unwrap_or(8).min(NAME_COLUMNS_MAX)
 }
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
@@ -73,7 +81,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
         writeln!(out, " {}{local}{silent}{}{drained}", state(snapshot, node).1, lack(snapshot, node))?;
     }
     if let Some(qdisk) = &status.qdisk {
-        write!(out, "{:>3} {:<width$} {:>5} {:>11} {:>10} ", 0, snapshot.qdisk_device(), qdisk.votes, "-", "-")?;
+        write!(out, "{:>3} {:<width$} {:>5} {:>11} {:>10} ", 0, qdisk_name(snapshot), qdisk.votes, "-", "-")?;
         writeln!(out, "{:>10} {}, Quorum Disk", MaybeAge(qdisk.good_ms_ago), online(status.qdisk_votes.is_some()))?;
     }
     for mismatch in snapshot.agent.mismatches {
