@@ -39,7 +39,7 @@ fn write_failure(snapshot: &Snapshot<'_>, failure: &NodeFailure, out: &mut Wrap<
     write!(out, "Last failure: {}", WithNames(snapshot, NodeSet::of(failure.node)))?;
     match failure.last_words {
         Some(words) => write!(out, " reset itself{}", WithNames(snapshot, words))?,
-        None => out.write_str(" left no last words.")?,
+        None => out.write_str(" left no message.")?,
     }
     failure
         .eviction

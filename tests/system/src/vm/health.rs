@@ -156,7 +156,7 @@ fn no_quorum(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     watch.lab.set_path(&NODES, Which::Qdisk, Path::Good)?;
     watch.together(&[1, 2])?;
     watch.lab.boot(3)?;
-    same_story(story, watch, "my-vm3 left no last words", "lost contact").map(drop)
+    same_story(story, watch, "my-vm3 left no message", "lost contact").map(drop)
 }
 
 /// Waits until `status` and `fences` on all nodes have the same line about the last failure, with these two parts.
