@@ -82,6 +82,7 @@ pub fn confirm() -> Result<(), Failure> {
     }
     match prompt(CONFIRMATION).as_str() {
         "yes" => Ok(()),
+        "y" | "Y" if prompt("Type the whole word: ") == "yes" => Ok(()),
         _ => Err((Exit::No, "nothing was done".into())),
     }
 }

@@ -110,6 +110,9 @@ impl SetupCommand {
         if self.service.is_none() && (self.address.is_some() || self.xfs || self.no_lvm) {
             return usage("--address, --xfs and --no-lvm belong to --service.");
         }
+        if let Some(why) = self.address.as_deref().and_then(propose::bad_address) {
+            return usage(&format!("--address: {why}"));
+        }
         if let Some(path) = self.package.as_ref().filter(|path| !Path::new(path).is_file()) {
             return usage(&format!("There is no file {path}. --package takes the path of a .deb or an .rpm."));
         }

@@ -1,10 +1,13 @@
 //! Proposes network, disks and file system for a new cluster, and writes its configuration.
 
+use std::net::IpAddr;
+
 use super::options::SetupCommand;
 use super::source::{SOURCE, Source};
 use super::step::Plan;
 use super::survey::{Survey, Volume, names, network};
 use crate::cli::remote::quote;
+use crate::cli::term::wrapped;
 use crate::config::device::lun_of;
 
 /// A larger disk would be wasted as a quorum disk, and is not proposed for it.
@@ -92,10 +95,8 @@ pub(super) fn networks(machines: &[Survey]) -> Vec<String> {
 
 /// Takes each choice from the command line, or else asks with a proposal.
 pub(super) fn choose(options: &SetupCommand, machines: &[Survey], ask: Ask<'_>, plan: &mut Plan) -> Choices {
-    let name = options.name.clone().unwrap_or_else(|| ask("Name of the cluster", "my-cluster"));
-    if !is_name(&name) {
-        plan.refuse(format!("`{name}` cannot name a cluster. Use up to 32 letters, digits, - and _."));
-    }
+    let name = options.name.clone().unwrap_or_else(|| insist(ask, "Name of the cluster", "my-cluster", &bad_name));
+    bad_name(&name).into_iter().for_each(|why| plan.refuse(why));
     let (network, second_network) = choose_networks(options, machines, ask, plan);
     let (gfs2, service) = (options.gfs2.clone(), options.service.clone());
     let mut choices =
@@ -115,7 +116,8 @@ pub(super) fn choose(options: &SetupCommand, machines: &[Survey], ask: Ask<'_>, 
         let (own, data, group) = (&machines[0], choices.data.concat(), format!("{service}_vg"));
         let makes_group = !options.no_lvm && own.volume(&data).is_none_or(|volume| volume.is_blank());
         choices.group = (makes_group || own.is_in_group(&data, &group)).then_some(group);
-        let address = options.address.clone().unwrap_or_else(|| ask("Address of the service (IP/PREFIX)", "none"));
+        let question = "Address of the service (IP/PREFIX)";
+        let address = options.address.clone().unwrap_or_else(|| insist(ask, question, "none", &bad_address));
         if let Some(Ok(ip)) = address.split('/').next().map(str::parse)
             && let Some(names) = names(machines, &|machine| !machine.is_neighbour_of(ip))
         {
@@ -126,8 +128,31 @@ pub(super) fn choose(options: &SetupCommand, machines: &[Survey], ask: Ask<'_>, 
     choices
 }
 
-fn is_name(name: &str) -> bool {
-    (1..=32).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+/// Asks again for as long as the answer has a flaw. The proposal always ends that, since it is also the answer where
+/// nobody can be asked.
+fn insist(ask: Ask<'_>, question: &str, proposal: &str, flaw: &dyn Fn(&str) -> Option<String>) -> String {
+    let mut answer = ask(question, proposal);
+    while let Some(why) = flaw(&answer).filter(|_| answer != proposal) {
+        answer = ask(&(wrapped(why) + question), proposal);
+    }
+    answer
+}
+
+fn bad_name(name: &str) -> Option<String> {
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    (!is_plain || !(1..=32).contains(&name.len()))
+        .then(|| format!("`{name}` cannot name a cluster. Use up to 32 letters, digits, - and _."))
+}
+
+/// Why this is neither `none` nor an address with its prefix length.
+pub(super) fn bad_address(address: &str) -> Option<String> {
+    (address != "none" && with_prefix(address).is_none())
+        .then(|| format!("`{address}` is not an address with a prefix length. Write it like 10.0.0.50/24."))
+}
+
+fn with_prefix(text: &str) -> Option<(IpAddr, u8)> {
+    let (ip, prefix) = text.split_once('/')?;
+    Some((ip.parse().ok()?, prefix.parse().ok()?))
 }
 
 fn choose_networks(
@@ -143,21 +168,31 @@ fn choose_networks(
     };
     // A network without a router may be that of the storage.
     let rank = |network: &String| (flaws(network), router(network, machines).is_none());
-    let proposed = || networks(machines).into_iter().min_by_key(rank).map(|best| ask("Network", &best));
+    let unknown = |answer: &str| {
+        let common = networks(machines);
+        let why = || format!("`{answer}` is not a network of all machines. They share {}.", common.join(", "));
+        (!common.contains(&usual_name(answer))).then(why)
+    };
+    let proposed =
+        || networks(machines).into_iter().min_by_key(rank).map(|best| insist(ask, "Network", &best, &unknown));
     let first = check_network(options.network.clone().or_else(proposed).unwrap_or_default(), machines, plan);
     let interface = |network: &str| machines[0].address_in(network).map(|own| own.interface);
     let mut others = networks(machines);
     others.retain(|other| matches!(flaws(other), (false, false, _)) && interface(other) != interface(&first));
     // It is not the proposal: with it a node stays a member whose locks or clients are cut off with the first network.
-    let offer = || ask(&format!("Second network for heartbeats ({})", others.join(", ")), "none");
+    let offer = || insist(ask, &format!("Second network for heartbeats ({})", others.join(", ")), "none", &unknown);
     let second = options.second_network.clone().or_else(|| (!others.is_empty()).then(offer));
     (first, second.filter(|second| second != "none").map(|second| check_network(second, machines, plan)))
 }
 
+/// A network by its first address, if the text names one.
+fn usual_name(text: &str) -> String {
+    with_prefix(text).map_or(text.into(), |(ip, prefix)| network(ip, prefix))
+}
+
 /// Refuses a network that not all machines are on. Returns its usual name.
 fn check_network(chosen: String, machines: &[Survey], plan: &mut Plan) -> String {
-    let parsed = chosen.split_once('/').and_then(|(ip, prefix)| Some(network(ip.parse().ok()?, prefix.parse().ok()?)));
-    let chosen = parsed.unwrap_or(chosen);
+    let chosen = usual_name(&chosen);
     let mut outside = Vec::new();
     for machine in machines.iter().filter(|machine| machine.address_in(&chosen).is_none()) {
         let own: Vec<_> = machine.addresses().iter().map(|own| format!("{}/{}", own.ip, own.prefix)).collect();
@@ -193,7 +228,8 @@ fn choose_disks(
         let Volume { bytes, .. } = disk.volume;
         (disk.seen_by > 1, has_our_gfs2(disk), bytes >= DATA_BYTES_MIN, disk.volume.is_blank(), bytes)
     });
-    let data = options.data.clone().or_else(|| best.map(|disk| ask("Data disk", &shown(&disk.name))));
+    let unknown = |answer: &str| resolve(own, answer).err();
+    let data = options.data.clone().or_else(|| best.map(|disk| insist(ask, "Data disk", &shown(&disk.name), &unknown)));
     let data = data.ok_or(
         "The machines share no empty disk. Attach one SCSI or NVMe disk to all of them (virtio-blk will not do), or \
          name one with --data. `lsblk -o NAME,SIZE,WWN` shows the same WWN for it on each.",
@@ -203,7 +239,9 @@ fn choose_disks(
     idle.retain(|disk| disk.name != data && disk.seen_by > 1 && disk.volume.bytes <= QDISK_BYTES_MAX);
     let small = idle.iter().filter(|disk| disk.volume.is_blank()).min_by_key(|disk| disk.volume.bytes);
     let proposal = shown(small.map_or(&data, |disk| &disk.name));
-    let qdisk = options.qdisk.clone().unwrap_or_else(|| ask("Quorum disk (may be the data disk, or none)", &proposal));
+    let (question, flaw) =
+        ("Quorum disk (may be the data disk, or none)", |it: &str| unknown(it).filter(|_| it != "none"));
+    let qdisk = options.qdisk.clone().unwrap_or_else(|| insist(ask, question, &proposal, &flaw));
     (choices.data, choices.qdisk) = match (qdisk != "none").then(|| resolve(own, &qdisk)).transpose()? {
         Some(qdisk) if qdisk == data && lun_of(&data).1 => {
             return Err(format!("{} is a partition. Name another one as the quorum disk, with --qdisk.", shown(&data)));

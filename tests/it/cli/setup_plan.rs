@@ -1,5 +1,7 @@
 //! The decisions of `quorate setup`, from made-up surveys. tests/data/tables/setup.txt explains the notation.
 
+use std::cell::RefCell;
+
 use argh::FromArgs;
 use quorate::cli::setup::{Goal, Origin, Plan, SetupCommand, Step, Survey, decide, script};
 use quorate::cluster::Settings;
@@ -125,6 +127,23 @@ fn problems_and_steps_are_as_in_the_table() {
         let all: Vec<_> = problems.chain(plan.steps.iter().filter(|_| !plan.is_refused()).map(title)).collect();
         if all.is_empty() { "nothing".into() } else { all.join("; ").replace(VERSION, "VERSION") }
     });
+}
+
+#[test]
+fn a_question_is_repeated_after_a_wrong_answer() {
+    let typed = "a b|shop|web|10.0.0.7/24|/dev/sdx|/dev/sdb|sdb|none|web:/srv/web|10.0.0.50|10.0.0.50/24";
+    let (answers, asked) = (RefCell::new(typed.split('|')), RefCell::new(String::new()));
+    let ask = |question: &str, _: &str| {
+        *asked.borrow_mut() += question;
+        answers.borrow_mut().next().expect(question).into()
+    };
+    let (origin, mut plan) = (Origin::Keys(["a1", "b2"].map(|byte| byte.repeat(32))), Plan::default());
+    let goal = decide(&SetupCommand::default(), &World::new("").surveys(), &origin, &ask, &mut plan);
+    assert!(!plan.is_refused() && answers.borrow_mut().next().is_none(), "{:?}", plan.problems);
+    assert_eq!(goal.cluster.unwrap().name, "shop");
+    for reason in ["`a b` cannot", "`web` is not a network", "/dev/sdx is not a disk", "`10.0.0.50` is not"] {
+        assert!(asked.borrow().contains(reason), "{}", asked.borrow());
+    }
 }
 
 #[test]
