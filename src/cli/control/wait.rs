@@ -6,7 +6,7 @@ use argh::{ArgsInfo, FromArgs};
 
 use crate::api::report::Keys;
 use crate::api::{Client, Exit, Failure, Reply, State};
-use crate::cli::term::{Wait, finish};
+use crate::cli::term::{Wait, finish, print_text};
 use crate::cluster::event::DiskRole;
 use crate::ui::disk_changes::role_name;
 use crate::ui::query::{Goal, SocketQuery};
@@ -27,6 +27,9 @@ pub struct WaitCommand {
     /// until the data disks that were added may be used
     #[argh(switch)]
     pub disks: bool,
+    /// until this service runs, unless it is stopped or frozen; exit code 1 if it has failed
+    #[argh(option)]
+    pub service: Option<String>,
     /// timeout in seconds (default: none)
     #[argh(option)]
     pub timeout: Option<u64>,
@@ -41,12 +44,15 @@ pub struct WaitCommand {
 impl WaitCommand {
     /// Waits.
     pub fn run(&self) -> Exit {
+        if let Some(name) = &self.service {
+            return self.await_service(name);
+        }
         let goal = match (self.active, self.quorate) {
             (true, _) => Goal::Active,
             (false, true) => Goal::Quorate,
             (false, false) if self.disks => return self.await_disks(),
             (false, false) => {
-                eprintln!("quorate wait: use --active, --quorate or --disks");
+                eprintln!("quorate wait: use --active, --quorate, --disks or --service");
                 return Exit::Usage;
             }
         };
@@ -55,6 +61,16 @@ impl WaitCommand {
             Exit::Ok if self.disks => self.await_disks(),
             exit => exit,
         }
+    }
+
+    fn await_service(&self, name: &str) -> Exit {
+        if self.active || self.quorate || self.disks {
+            eprintln!("quorate wait: --service goes with no other goal");
+            return Exit::Usage;
+        }
+        let mut wait = Wait::new("quorate wait", self.timeout.unwrap_or(u64::MAX));
+        let reply = wait.until_done(Client::new(self.socket.as_deref()), || SocketQuery::Settled(name));
+        finish("quorate wait", reply.map(|reply: Reply| print_text(reply.text.trim_end())).map(|()| Exit::Ok))
     }
 
     fn await_disks(&self) -> Exit {

@@ -189,6 +189,7 @@ impl SetupCommand {
         let next = match self.start {
             Start::Later => "Agents that do not run yet start with the next boot, or with `quorate setup`.",
             _ if last.action == Action::Reboot => "This machine reboots now. Then see `quorate status`.",
+            _ if goal.choices.service.is_some() => "`quorate services` shows where its service runs.",
             _ => "`quorate status` shows its state.",
         };
         (Exit::Ok, format!("Cluster {} is set up on {names}.\n{next}", goal.choices.name))

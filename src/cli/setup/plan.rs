@@ -370,6 +370,15 @@ impl Planner<'_> {
         plan.on_each(self.machines, "Wait for the cluster", Action::Run, &|machine| {
             (joins(machine) && !machine.has("member")).then(|| "quorate wait --active --timeout 180".into())
         });
+        // The administrator's next command may write to the directory of the service.
+        if let Some((service, _)) = self.storage.choices.service.as_ref().and_then(|given| given.split_once(':'))
+            && self.cluster.services.iter().any(|it| it.name == service)
+            && joins(&self.machines[0])
+            && !self.machines.iter().any(|machine| machine.has("member"))
+        {
+            let command = format!("quorate wait --service {service} --timeout 300");
+            plan.on(0, &format!("Wait for service {service}"), Action::Run, command);
+        }
         let Some(directory) = &self.storage.choices.gfs2 else { return };
         // udev does not notice a label that another machine has written.
         let command =

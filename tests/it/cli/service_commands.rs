@@ -101,6 +101,7 @@ impl Operator {
 fn an_operator_uses_every_command() {
     let operator = Operator::new("service-commands");
     let mut agents = operator.0.start_all();
+    operator.types("wait --service web", 0, "Service web is running").types("wait --service wbe", 1, "no such service");
     operator.waits_for("web runs, and all nodes could run it", |json| {
         json["services"][0]["state"] == "running" && json["services"][0]["obstacles"][0].is_null()
     });
