@@ -76,6 +76,7 @@ impl Hosts {
             return;
         }
         let script = format!("[ ! -e {0} ] || find -H {0} -mindepth 1 -printf occupied -quit", quote(directory));
+        let mut occupied = Vec::new();
         for (link, machine) in self.links.iter().zip(&self.surveys) {
             let is_new = ["fstab", "mounted"].iter().all(|list| machine.about(list, directory).is_empty());
             if !is_new || machine.has("member") {
@@ -83,15 +84,18 @@ impl Hosts {
             }
             let name = machine.name();
             match block_on(link.run(&script, 30)) {
-                Ok(found) if !found.contains("occupied") => {}
-                Ok(_) => plan.refuse(format!(
-                    "{directory} is not empty on {name}, and the mount would hide its files. Move them, or choose \
-                     another directory."
-                )),
+                Ok(found) => occupied.extend(found.contains("occupied").then_some(name)),
                 Err(why) => {
                     plan.refuse(format!("Cannot list {directory} on {name} ({why}). Choose another directory."))
                 }
             }
+        }
+        if !occupied.is_empty() {
+            plan.refuse(format!(
+                "{directory} is not empty on {}, and the mount would hide its files. Move them, or choose another \
+                 directory.",
+                occupied.join(", ")
+            ));
         }
     }
 

@@ -9,7 +9,7 @@ use argh::{ArgsInfo, FromArgs};
     subcommand,
     name = "setup",
     example = "quorate setup node2 node3\nquorate setup anna@node2 anna@node3 --name shop --gfs2 /srv/shop \
-        --dry-run\nquorate setup",
+        --dry-run\nquorate setup node2 --service web:/var/www --address 10.0.0.50/24\nquorate setup",
     error_code(1, "a problem was found, the plan was not confirmed, or a step failed"),
     error_code(5, "the configuration file is refused")
 )]

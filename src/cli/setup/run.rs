@@ -55,8 +55,9 @@ fn commands(step: &Step, hosts: &Hosts, goal: &Goal) -> Result<(), String> {
     for ((at, _), outcome) in step.commands.iter().zip(outcomes) {
         let Err(why) = outcome else { continue };
         let lines: Vec<&str> = why.lines().collect();
-        let last = lines[lines.len().saturating_sub(COMPLAINT_LINES)..].join("\n    ");
-        failures.push(format!("\"{}\" failed on {}:\n    {last}", step.text, hosts.surveys[*at].name()));
+        // They may fill 80 columns already, so they are not indented.
+        let last = lines[lines.len().saturating_sub(COMPLAINT_LINES)..].join("\n");
+        failures.push(format!("\"{}\" failed on {}:\n{last}", step.text, hosts.surveys[*at].name()));
     }
     if failures.is_empty() { Ok(()) } else { Err(failures.join("\n")) }
 }

@@ -145,7 +145,7 @@ fn config_new_only_writes_the_file() {
 #[test]
 fn a_mount_point_hides_no_files() {
     let Some(machines) = Machines::new("a_mount_point_hides_no_files") else { return };
-    machines.expect("setup n2 n3 --gfs2 /usr/share --dry-run", 1, &["/usr/share is not empty on n2"]);
+    machines.expect("setup n2 n3 --gfs2 /usr/share --dry-run", 1, &["/usr/share is not empty on n1, n2, n3,"]);
 }
 
 #[test]

@@ -210,6 +210,11 @@ fn closing(page: &mut Page) {
     page.section("EXAMPLES");
     for (what, lines) in [
         ("Make a cluster of this machine and two others:", "quorate setup my-vm2 my-vm3"),
+        (
+            "Make one with a service that fails over:",
+            "quorate setup my-vm2 --service web:/var/www --address 10.0.0.50/24",
+        ),
+        ("Change a cluster that setup has made:", "editor /etc/quorate/cluster.toml\nquorate setup"),
         ("Check the health of the cluster:", "quorate status\nquorate nodes"),
         (
             "Wait in a script until the shared storage may be used, reporting progress every ten seconds:",
@@ -220,7 +225,7 @@ fn closing(page: &mut Page) {
             "quorate qdisk format --config /etc/quorate/config --adopt",
         ),
         (
-            "Reconfigure a running cluster:",
+            "Reconfigure a running cluster that boots from images:",
             "quorate config check new.toml --after /etc/quorate/config\nquorate config apply new.toml\nquorate config \
              status",
         ),
