@@ -79,6 +79,7 @@ const IN_VMS: &[(&str, When, &str)] = &[
     ("vm::setup", Full, "setup --open-iscsi"),
     ("vm::setup-on-debian-12", Full, "setup --suite bookworm"),
     ("vm::setup-mistakes", Full, "setup-mistakes --suite bookworm"),
+    ("vm::web-server", Full, "web-server --suite bookworm"),
     ("vm::operations", Full, "operations --suite bookworm"),
     ("vm::networks", Full, "networks --suite bookworm"),
     ("vm::growth", Full, "growth"),

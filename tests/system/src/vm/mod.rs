@@ -166,6 +166,7 @@ pub const SCENARIOS: &[Scenario] = &[
         trials: Vec::new,
         run: |run, story| setup::run(run, story, setup::mistakes::run),
     },
+    Scenario { name: "web-server", what: "the guide to a web server", trials: Vec::new, run: setup::web_server },
     Scenario {
         name: "operations",
         what: "the documented procedures on that cluster",

@@ -14,7 +14,7 @@ use super::{BOARD, into_disk, stock};
 use crate::vm::{Run, transcript};
 
 /// The name of a system in the cache, and its packages.
-type System = (&'static str, &'static str);
+pub(super) type System = (&'static str, &'static str);
 
 pub(super) const WITH_ISCSI: System = ("iscsi", "open-iscsi lvm2 xfsprogs kexec-tools needrestart");
 const WITH_NETWORKS: System = ("networks", "ifenslave bridge-utils network-manager corosync qemu-utils");

@@ -21,6 +21,7 @@ use xtask::release;
 
 use super::{QUICK_BOOT, Run};
 use admin::Admin;
+use guest::System;
 
 pub(super) const BOARD: &str = "debian";
 const PAGE: &str = "first-cluster.md";
@@ -51,15 +52,26 @@ pub fn run(
     story: &mut Story,
     scenario: impl FnOnce(&mut Story, &mut Admin<'_>) -> Result<()>,
 ) -> Result<()> {
+    run_on(if run.open_iscsi { guest::WITH_ISCSI } else { ("stock", "") }, &THREE, run, story, scenario)
+}
+
+fn run_on(
+    system: System,
+    nodes: &[u8],
+    run: &Run,
+    story: &mut Story,
+    scenario: impl FnOnce(&mut Story, &mut Admin<'_>) -> Result<()>,
+) -> Result<()> {
     let files = RunDir::create()?;
-    let installed = Some(story.step("build the package and a disk with Debian", |_| stock_debian(run, &files))?);
+    let installed =
+        Some(story.step("build the package and a disk with Debian", |_| stock_debian(system, run, &files))?);
     let options = LabOptions { board: BOARD.into(), data_bytes: DISK_BYTES, installed, ..run.options(MACHINES, None) };
     let mut lab = Lab::prepare(&LabOptions { own_initiator: run.open_iscsi, ..options })?;
     let done = lab.run(|lab| {
         let mut admin = Admin::new(lab);
-        story.step("three machines boot, without quorate and gfs2-utils", |_| {
-            admin.install(&THREE)?;
-            for id in THREE.into_iter().filter(|_| run.open_iscsi) {
+        story.step("the machines boot, without quorate and gfs2-utils", |_| {
+            admin.install(nodes)?;
+            for &id in nodes.iter().filter(|_| run.open_iscsi) {
                 admin.check(id, "lab iscsi automatic")?;
             }
             admin.check(1, "! command -v quorate mkfs.gfs2 && mv /opt/*.deb .")
@@ -74,8 +86,7 @@ pub fn run(
     run.finish(&mut lab, done)
 }
 
-fn stock_debian(run: &Run, files: &RunDir) -> Result<Installed> {
-    let (name, packages) = if run.open_iscsi { guest::WITH_ISCSI } else { ("stock", "") };
+fn stock_debian((name, packages): System, run: &Run, files: &RunDir) -> Result<Installed> {
     let tree = Tree::extended(&run.suite, name, &stock(packages), files)?;
     tree.add_unit("lab-terminal.service", terminal::UNIT)?;
     let package = run.release.as_ref().map_or_else(deb::package, |dir| release::file(dir, "_amd64.deb"))?;
@@ -119,7 +130,21 @@ pub fn first_cluster(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
     })
 }
 
-/// Follows that page until the file system is in use.
+/// Follows docs/guide/web-server.md, until the page is back after a power loss.
+pub fn web_server(run: &Run, story: &mut Story) -> Result<()> {
+    run_on(("web", "lvm2 apache2 curl"), &[1, 2], run, story, |story, admin| {
+        for heading in ["1. Install", "2. Make the cluster", "3. Add Apache"] {
+            admin.follow(story, "web-server.md", heading)?;
+        }
+        story.step("the owner loses power, and the other node serves its page", |_| {
+            admin.check(1, "sync -f /var/www")?;
+            admin.machine(1)?.kill();
+            admin.until(2, "curl -sm 2 http://10.0.0.50/ | grep Hello")
+        })
+    })
+}
+
+/// Follows first-cluster.md until the file system is in use.
 fn create(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
     ["1. Install", "2. Set up", "3. Look at it"].iter().try_for_each(|heading| admin.follow(story, PAGE, heading))?;
     admin.share_storage(story, &THREE)
