@@ -116,6 +116,13 @@ fn sign_lag_ms(cx: &Cx) -> u64 {
     cx.settings.timing.echo_lag_ms() / 2 + 2 * cx.disk_interval_ms()
 }
 
+/// A link is in doubt after half the suspect time without an echo, or sooner if heartbeats are rare: all peers behind a
+/// cut must be in doubt when the first one is lost, even if its last heartbeat before the cut was dropped.
+pub(super) fn doubt_ms(cx: &Cx) -> u64 {
+    let timing = &cx.settings.timing;
+    (cx.suspect_ms() / 2).min(timing.tolerated_pause_ms().saturating_sub(timing.heartbeat_ms.into()))
+}
+
 /// The signs of life of all peers.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Detector {
@@ -160,11 +167,9 @@ impl Detector {
         self.seen_until_ms(cx, node) >= Some(cx.now_ms)
     }
 
-    /// Has this peer echoed a heartbeat of the last half suspect time, and of the last tolerated pause? The second bound
-    /// is the shorter one if heartbeats are rare. With it, no peer behind a cut is punctual when the first one is lost.
+    /// Is the link to this peer beyond doubt?
     pub fn is_punctual(&self, cx: &Cx, node: NodeId) -> bool {
-        let recent_ms = cx.settings.timing.tolerated_pause_ms().min(cx.suspect_ms() / 2);
-        self.echoed_ms(node).is_some_and(|at_ms| cx.now_ms <= at_ms + recent_ms)
+        self.echoed_ms(node).is_some_and(|at_ms| cx.now_ms <= at_ms + doubt_ms(cx))
     }
 
     /// Has no frame of this peer's session been recorded?
@@ -194,9 +199,9 @@ impl Detector {
         cx.now_ms - since_ms.max(self.of(node).paused_ms)
     }
 
-    /// When the link to this peer comes into doubt: after half the suspect time without an echo.
+    /// When the link to this peer comes into doubt, unless it echoes a newer heartbeat.
     pub(super) fn doubted_at_ms(&self, cx: &Cx, node: NodeId) -> u64 {
-        self.echoed_ms(node).unwrap_or(cx.started_ms) + cx.suspect_ms() / 2
+        self.echoed_ms(node).unwrap_or(cx.started_ms) + doubt_ms(cx)
     }
 
     /// For `status`: the age of a peer's last echo, its longest silence in the last hour, and its tolerated pause.

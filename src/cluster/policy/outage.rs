@@ -16,7 +16,7 @@
 //! 22.5 s  they are evicted if the heuristics have passed, after a fencing delay for any stronger partition
 //! ```
 
-use super::detector::{Detector, RETURN_MS};
+use super::detector::{Detector, RETURN_MS, doubt_ms};
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::cx::Cx;
 use crate::cluster::event::Grade;
@@ -101,8 +101,7 @@ impl Outage {
     /// of them were not lost: an outage of about one suspect time ends too late for some peers and not for others.
     pub fn frame(&mut self, cx: &Cx, state: &State, detector: &Detector, from: NodeId) {
         let silent = |node: NodeId| {
-            !state.peers.of(node).has_sent_within(cx, cx.suspect_ms() / 2)
-                && detector.doubted_at_ms(cx, node) < cx.now_ms
+            !state.peers.of(node).has_sent_within(cx, doubt_ms(cx)) && detector.doubted_at_ms(cx, node) < cx.now_ms
         };
         let alive = state.peers.alive();
         if state.member.is_warm() && silent(from) && !alive.is_empty() && alive.iter().all(silent) {
