@@ -209,13 +209,18 @@ impl World {
         then.rewound = now.rewound || now.incarnation_id() != who || now.sent != then.sent;
         // The restore must be detected if peers or disks have seen later actions of this machine. Within a heartbeat or
         // two nobody can tell, and if the machine has made no promise since the snapshot, none can be lost.
-        // Peers forget in a reboot, and the qdisk shows it only if a new write has landed since. The first one may
-        // repeat a write that had failed.
-        let has_left_traces = now.delivered != then.delivered && self.slot_sequence(node) > then.slot_in_snapshot + 1;
-        let noted = self.now - taken >= REWIND_NOTED && now.highest_word() > then.present_word();
-        let has_successor = now.incarnation_id() != who;
+        // The qdisk shows it only if a new write has landed since. The first one may repeat a write that had failed.
+        let noted = self.now - taken >= REWIND_NOTED
+            && now.delivered != then.delivered
+            && now.highest_word() > then.present_word()
+            && self.slot_sequence(node) > then.slot_in_snapshot + 1;
+        // Peers forget a later boot when they reboot, so only its slot counts.
+        let slot = self.qdisk.slot(node);
+        let has_successor = now.incarnation_id() != who
+            && now.delivered != then.delivered
+            && slot.valid().is_some_and(|slot| slot.incarnation > then.incarnation);
         // An earlier restore does not count if the slot that would reveal it has been lost.
-        then.must_go = (then.must_go || (has_left_traces && (has_successor || noted))) && now.slot_lost <= taken;
+        then.must_go = (then.must_go || has_successor || noted) && now.slot_lost <= taken;
         then.slot_lost = now.slot_lost;
         (then.delivered, then.sent, then.word) = (now.delivered, now.sent, now.highest_word());
         then.wall_off_s = now.wall_off_s;
