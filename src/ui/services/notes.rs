@@ -4,7 +4,7 @@ use core::fmt::{self, Arguments, Write};
 
 use super::row::{Condition, Row};
 use crate::base::directives::Flags;
-use crate::base::service::{Obstacle, OnStuck, State};
+use crate::base::service::{Failure, Obstacle, OnStuck, Operation, State};
 use crate::base::{NodeId, ServiceId};
 use crate::cluster::requests::RequestRefused;
 use crate::cluster::services::{StuckNotReset, TaintedNotReset};
@@ -23,12 +23,6 @@ pub type Emit<'a> = &'a mut dyn FnMut(Arguments<'_>) -> fmt::Result;
 pub fn write(row: &Row<'_>, out: &mut dyn Write) -> fmt::Result {
     let (name, snapshot) = (row.name(), row.snapshot);
     each(row, &mut |note| writeln!(out, "{name}: {note}"))?;
-    // A node whose pause has already ended has no obstacle that would tell of its failure.
-    let recovered = row.nodes_with(|report| report.give_ups > 0 && report.obstacle.is_none()).without(row.holders());
-    if let Some((node, failure)) = recovered.iter().find_map(|node| Some((node, row.report(node).failure?))) {
-        let (on, what) = (snapshot.name(node), WithNames(snapshot, (row.service.id(), failure)));
-        writeln!(out, "{name}: last failure on {on}: {what}. After a repair, `service start {name}` clears it.")?;
-    }
     // As long as another node can take over, the normal obstacles would only hide the faults.
     let all = row.next().is_none() && !row.has(Flags::STOPPED);
     let is_normal = |obstacle| matches!(obstacle, Obstacle::NotMember | Obstacle::Drained | Obstacle::Apart(_));
@@ -63,8 +57,23 @@ pub fn each(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
         _ => held(row, emit)?,
     }
     row.tainted().iter().try_for_each(|node| tainted(row, node, emit))?;
+    earlier_failure(row, emit)?;
     strays(row, emit)?;
     directive(row, emit)
+}
+
+/// A failure on a node that no longer holds the service, and has no obstacle that would tell of it.
+fn earlier_failure(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
+    let nodes = row.nodes_with(|report| report.failure.is_some_and(is_fault)).without(row.holders());
+    let node = nodes.iter().find(|node| !matches!(row.obstacle(*node), Some(Obstacle::Failed(_))));
+    let Some((node, failure)) = node.and_then(|node| Some((node, row.report(node).failure?))) else { return Ok(()) };
+    let (on, what) = (row.snapshot.name(node), WithNames(row.snapshot, (row.service.id(), failure)));
+    emit(format_args!("last failure on {on}: {what}. After a repair, `service start {}` clears it.", row.name()))
+}
+
+/// Does this failure make the cluster less healthy?
+pub fn is_fault(failure: Failure) -> bool {
+    failure.operation != Operation::Probe && !failure.fault.is_of_upgrade()
 }
 
 /// Rule S2: the copies that the cluster has not started, and that do not endanger the data.
