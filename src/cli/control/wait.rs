@@ -27,7 +27,7 @@ pub struct WaitCommand {
     /// until the data disks that were added may be used
     #[argh(switch)]
     pub disks: bool,
-    /// until this service runs, unless it is stopped or frozen; exit code 1 if it has failed
+    /// as --active, then until this service runs, unless it is stopped or frozen; exit code 1 if no member can run it
     #[argh(option)]
     pub service: Option<String>,
     /// timeout in seconds (default: none)
@@ -44,10 +44,7 @@ pub struct WaitCommand {
 impl WaitCommand {
     /// Waits.
     pub fn run(&self) -> Exit {
-        if let Some(name) = &self.service {
-            return self.await_service(name);
-        }
-        let goal = match (self.active, self.quorate) {
+        let goal = match (self.active || self.service.is_some(), self.quorate) {
             (true, _) => Goal::Active,
             (false, true) => Goal::Quorate,
             (false, false) if self.disks => return self.await_disks(),
@@ -57,17 +54,15 @@ impl WaitCommand {
             }
         };
         let progress_every = self.progress.map(Duration::from_secs);
-        match wait_with_progress(self.socket.as_deref(), goal, self.timeout, progress_every, "quorate wait") {
+        let exit = match wait_with_progress(self.socket.as_deref(), goal, self.timeout, progress_every, "quorate wait")
+        {
             Exit::Ok if self.disks => self.await_disks(),
             exit => exit,
-        }
+        };
+        self.service.as_ref().filter(|_| exit == Exit::Ok).map_or(exit, |name| self.await_service(name))
     }
 
     fn await_service(&self, name: &str) -> Exit {
-        if self.active || self.quorate || self.disks {
-            eprintln!("quorate wait: --service goes with no other goal");
-            return Exit::Usage;
-        }
         let mut wait = Wait::new("quorate wait", self.timeout.unwrap_or(u64::MAX));
         let reply = wait.until_done(Client::new(self.socket.as_deref()), || SocketQuery::Settled(name));
         finish("quorate wait", reply.map(|reply: Reply| print_text(reply.text.trim_end())).map(|()| Exit::Ok))

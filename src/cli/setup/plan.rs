@@ -374,7 +374,7 @@ impl Planner<'_> {
         if let Some((service, _)) = self.storage.choices.service.as_ref().and_then(|given| given.split_once(':'))
             && self.cluster.services.iter().any(|it| it.name == service)
             && joins(&self.machines[0])
-            && !self.machines.iter().any(|machine| machine.has("member"))
+            && (self.machines[0].has("service-pending") || !self.machines.iter().any(|machine| machine.has("member")))
         {
             let command = format!("quorate wait --service {service} --timeout 300");
             plan.on(0, &format!("Wait for service {service}"), Action::Run, command);
