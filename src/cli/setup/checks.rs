@@ -1,12 +1,11 @@
 //! Mistakes of the machines themselves, and configurations that must not be replaced.
 
 use super::options::SetupCommand;
-use super::propose::Choices;
+use super::propose::{Choices, bad_mount_point};
 use super::source::SOURCE;
 use super::step::Plan;
 use super::survey::{Address, Survey, is_plain, names};
 use super::system::leaves_watchdog;
-use crate::cli::remote::quote;
 use crate::config::Cluster;
 use crate::config::service::{Kind, in_network};
 
@@ -16,8 +15,6 @@ pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 const CLOCK_WARNING_S: u64 = 5;
 /// A clock that is off by more was never set. Incarnations and terms may be taken from it.
 const CLOCK_ERROR_S: u64 = 300;
-/// A file system in one of these directories would hide the system.
-const SYSTEM_DIRECTORIES: &str = "/bin /boot /dev /etc /lib /proc /root /run /sbin /sys /tmp /usr /var /var/lib";
 
 /// Checks software and clocks. A machine that is a member already gets warnings only.
 pub(super) fn systems(options: &SetupCommand, machines: &[Survey], plan: &mut Plan) {
@@ -137,13 +134,8 @@ fn distinct(machines: &[Survey], values: &[String], what: &str, hint: &str, plan
 pub(super) fn file_system(choices: &Choices, machines: &[Survey], plan: &mut Plan) {
     let of_service = choices.service.as_ref().map(|given| given.split_once(':').unwrap_or_default().1);
     let Some(directory) = choices.gfs2.as_deref().or(of_service) else { return };
-    let is_plain = directory.strip_prefix('/').is_some_and(|path| path.split('/').all(|part| !"..".contains(part)));
-    if !is_plain || quote(directory) != directory || SYSTEM_DIRECTORIES.split(' ').any(|system| system == directory) {
-        return plan.refuse(format!(
-            "`{}` names no usable mount point. Choose a directory of its own, without blanks or a final slash: \
-             --gfs2 /storage, or --service web:/srv/web.",
-            choices.service.as_deref().unwrap_or(directory)
-        ));
+    if let Some(why) = bad_mount_point(directory, choices.service.as_deref().unwrap_or(directory)) {
+        return plan.refuse(why);
     }
     let is_taken = |machine: &Survey| {
         let is_other = |kind: &str| !kind.is_empty() && (kind != "gfs2" || choices.gfs2.is_none());

@@ -18,6 +18,9 @@ const DATA_BYTES_MIN: u64 = 128 << 20;
 /// The UDP port beside a corosync, whose eight links take 5405 to 5412.
 const PORT_BESIDE_COROSYNC: u16 = 5415;
 
+/// A file system in one of these directories would hide the system.
+const SYSTEM_DIRECTORIES: &str = "/bin /boot /dev /etc /lib /proc /root /run /sbin /sys /tmp /usr /var /var/lib";
+
 /// Gets a question and a proposal, and returns the answer.
 pub type Ask<'a> = &'a dyn Fn(&str, &str) -> String;
 
@@ -105,7 +108,11 @@ pub(super) fn choose(options: &SetupCommand, machines: &[Survey], ask: Ask<'_>, 
         plan.refuse(why);
     }
     if choices.gfs2.is_none() && choices.service.is_none() && !options.no_file_system {
-        match ask("Directory for a GFS2 (or SERVICE:DIRECTORY, or none)", "/storage") {
+        let flaw = |answer: &str| {
+            bad_mount_point(answer.split_once(':').map_or(answer, |(_, path)| path), answer)
+                .filter(|_| answer != "none")
+        };
+        match insist(ask, "Directory for a GFS2 (or SERVICE:DIRECTORY, or none)", "/storage", &flaw) {
             answer if answer == "none" => {}
             answer if answer.contains(':') => choices.service = Some(answer),
             answer => choices.gfs2 = Some(answer),
@@ -116,13 +123,10 @@ pub(super) fn choose(options: &SetupCommand, machines: &[Survey], ask: Ask<'_>, 
         let (own, data, group) = (&machines[0], choices.data.concat(), format!("{service}_vg"));
         let makes_group = !options.no_lvm && own.volume(&data).is_none_or(|volume| volume.is_blank());
         choices.group = (makes_group || own.is_in_group(&data, &group)).then_some(group);
+        let flaw = |address: &str| bad_address(address).or_else(|| foreign_address(address, machines));
         let question = "Address of the service (IP/PREFIX)";
-        let address = options.address.clone().unwrap_or_else(|| insist(ask, question, "none", &bad_address));
-        if let Some(Ok(ip)) = address.split('/').next().map(str::parse)
-            && let Some(names) = names(machines, &|machine| !machine.is_neighbour_of(ip))
-        {
-            plan.refuse(format!("The service's address {ip} is in no network of {names}. Check it for a typo."));
-        }
+        let address = options.address.clone().unwrap_or_else(|| insist(ask, question, "none", &flaw));
+        flaw(&address).into_iter().for_each(|why| plan.refuse(why));
         choices.address = (address != "none").then_some(address);
     }
     choices
@@ -150,9 +154,28 @@ pub(super) fn bad_address(address: &str) -> Option<String> {
         .then(|| format!("`{address}` is not an address with a prefix length. Write it like 10.0.0.50/24."))
 }
 
+/// Why nothing can be mounted on this directory. `given`: the words in which the user has named it.
+pub(super) fn bad_mount_point(directory: &str, given: &str) -> Option<String> {
+    let is_plain = directory.strip_prefix('/').is_some_and(|path| path.split('/').all(|part| !"..".contains(part)));
+    let is_system = SYSTEM_DIRECTORIES.split(' ').any(|system| system == directory);
+    (!is_plain || quote(directory) != directory || is_system).then(|| {
+        format!(
+            "`{given}` names no usable mount point. Choose a directory of its own, without blanks or a final slash: \
+             --gfs2 /storage, or --service web:/srv/web."
+        )
+    })
+}
+
+fn foreign_address(address: &str, machines: &[Survey]) -> Option<String> {
+    let (ip, _) = with_prefix(address)?;
+    let names = names(machines, &|machine| !machine.is_neighbour_of(ip))?;
+    Some(format!("The service's address {ip} is in no network of {names}. Check it for a typo."))
+}
+
 fn with_prefix(text: &str) -> Option<(IpAddr, u8)> {
     let (ip, prefix) = text.split_once('/')?;
-    Some((ip.parse().ok()?, prefix.parse().ok()?))
+    let (ip, prefix): (IpAddr, u8) = (ip.parse().ok()?, prefix.parse().ok()?);
+    (prefix <= if ip.is_ipv4() { 32 } else { 128 }).then_some((ip, prefix))
 }
 
 fn choose_networks(

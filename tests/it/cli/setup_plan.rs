@@ -131,7 +131,8 @@ fn problems_and_steps_are_as_in_the_table() {
 
 #[test]
 fn a_question_is_repeated_after_a_wrong_answer() {
-    let typed = "a b|shop|web|10.0.0.7/24|/dev/sdx|/dev/sdb|sdb|none|web:/srv/web|10.0.0.50|10.0.0.50/24";
+    let typed = "a b|shop|web|10.0.0.7/24|/dev/sdx|/dev/sdb|sdb|none|web:srv|web:/srv/web|10.0.0.50|10.0.0.50/99|\
+                 10.9.0.50/24|10.0.0.50/24";
     let (answers, asked) = (RefCell::new(typed.split('|')), RefCell::new(String::new()));
     let ask = |question: &str, _: &str| {
         *asked.borrow_mut() += question;
