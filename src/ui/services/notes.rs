@@ -68,7 +68,7 @@ fn earlier_failure(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     let node = nodes.iter().find(|node| !matches!(row.obstacle(*node), Some(Obstacle::Failed(_))));
     let Some((node, failure)) = node.and_then(|node| Some((node, row.report(node).failure?))) else { return Ok(()) };
     let (on, what) = (row.snapshot.name(node), WithNames(row.snapshot, (row.service.id(), failure)));
-    emit(format_args!("last failure on {on}: {what}. After a repair, `service start {}` clears it.", row.name()))
+    emit(format_args!("last failure on {on}: {what}; see `events` there."))
 }
 
 /// Does this failure make the cluster less healthy?
