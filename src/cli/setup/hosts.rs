@@ -8,7 +8,9 @@ use super::step::Plan;
 use super::survey::{self, Survey};
 use crate::cli::remote::{Machine, quote};
 use crate::cli::tasks;
-use crate::config::Cluster;
+use crate::config::service::{Kind, Service};
+use crate::config::{Cluster, Node};
+use crate::resource::unit::DROP_IN;
 
 /// The machines that answered, this one first.
 pub(super) struct Hosts {
@@ -95,6 +97,44 @@ impl Hosts {
                 "{directory} is not empty on {}, and the mount would hide its files. Move them, or choose another \
                  directory.",
                 occupied.join(", ")
+            ));
+        }
+    }
+
+    /// Warns of new units that are missing, or that the system still starts by itself.
+    pub fn check_units(&self, cluster: &Cluster, plan: &mut Plan) {
+        for service in cluster.services.iter() {
+            service.kinds().for_each(|kind| self.check_unit(cluster, &service, &kind, plan));
+        }
+    }
+
+    fn check_unit(&self, cluster: &Cluster, service: &Service, kind: &Kind, plan: &mut Plan) {
+        let Kind::Unit(unit) = kind else { return };
+        let script = format!("systemctl show -p LoadState,ActiveState,UnitFileState,DropInPaths -- {}", quote(unit));
+        let may_run = |node: &Node| service.nodes.is_empty() || service.nodes.contains(&node.id);
+        let (mut missing, mut in_use) = (Vec::new(), Vec::new());
+        for (link, machine) in self.links.iter().zip(&self.surveys) {
+            if machine.installed().is_some_and(|before| before.services.has(&|old| old == kind)) {
+                continue;
+            }
+            // Without an answer only the warning is lost: the agent probes the unit in any case.
+            let state = block_on(link.run(&script, 30)).unwrap_or_default();
+            let has = |line| state.lines().any(|own| own == line);
+            // After a `config apply` the copy that runs may be the cluster's own.
+            if (has("ActiveState=active") || has("UnitFileState=enabled")) && !state.contains(DROP_IN) {
+                in_use.push(machine.name());
+            } else if has("LoadState=not-found") && node_of(cluster, machine).is_some_and(may_run) {
+                missing.push(machine.name());
+            }
+        }
+        if !missing.is_empty() {
+            plan.warn(format!("There is no unit {unit} on {}. Correct its name, or install it.", missing.join(", ")));
+        }
+        if !in_use.is_empty() {
+            plan.warn(format!(
+                "{unit} is running or enabled on {}. From now on only the cluster may start it, and running copies \
+                 may be stopped. Run `systemctl disable --now {unit}` there first.",
+                in_use.join(", ")
             ));
         }
     }

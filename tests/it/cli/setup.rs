@@ -149,6 +149,27 @@ fn a_mount_point_hides_no_files() {
 }
 
 #[test]
+fn new_units_that_are_missing_or_in_use_are_named_before_any_change() {
+    let Some(machines) = Machines::new("new_units_that_are_missing_or_in_use_are_named_before_any_change") else {
+        return;
+    };
+    machines.expect(&format!("{SETUP} --yes"), 0, &[]);
+    machines.run("n1", r"s=${PATH%%:*}/systemctl; rm $s; printf '#!/bin/sh\ncat /etc/unit\n' >$s; chmod +x $s");
+    let states = [("n1", "ActiveState=active"), ("n2", "LoadState=not-found"), ("n3", "UnitFileState=enabled")];
+    for (host, state) in states {
+        machines.run(host, &format!("echo {state} >/etc/unit"));
+    }
+    let resource = "[[service.resource]]\nkind = \"unit\"\nunit = \"a.service\"";
+    machines.run("n1", &format!("echo '{resource}' >>/etc/quorate/cluster.toml"));
+    let warnings = ["There is no unit a.service on n2.", "a.service is running or enabled on n1, n3."];
+    machines.expect("setup --start later --dry-run", 0, &warnings);
+    machines.run("n1", "echo DropInPaths=/run/systemd/system.control/a.service.d/50-quorate.conf >>/etc/unit");
+    machines.expect("setup --start later --yes", 0, &["a.service is running or enabled on n3."]);
+    // From now on it is the cluster that runs the unit.
+    assert!(!machines.expect("setup --start later --yes", 0, &[]).contains("a.service is running"));
+}
+
+#[test]
 fn text_from_disks_and_machines_is_data() {
     let Some(machines) = Machines::new("text_from_disks_and_machines_is_data") else { return };
     // The superblock of a GFS2 (linux/gfs2_ondisk.h), as far as blkid reads it.
