@@ -119,8 +119,13 @@ done
 [ -z "$agent" ] || fact "gate $(quorate gate --json)"
 [ -z "$agent" ] || quorate wait --disks --timeout 0 || [ $? != 7 ] || echo disk-pending
 service=$(sed -n 's/^# setup: service = \([^:]*\):.*/\1/p' /etc/quorate/cluster.toml)
-[ -z "$agent" ] || [ -z "$service" ] || quorate wait --service "$service" --timeout 0 >/dev/null ||
-	[ $? != 7 ] || echo service-pending
+if [ -n "$agent" ] && [ -n "$service" ]; then
+	quorate wait --service "$service" --timeout 0 >/dev/null
+	case $? in
+	1) fact "service-failed $service" ;;
+	7) echo service-pending ;;
+	esac
+fi
 marker=/run/quorate/gate-$(echo "$boot" | tr -d -)
 [ ! -e "$marker" ] || [ "$(head -n1 "$marker")" = clean ] || echo gate-was-open
 fact "source $(sha256sum </etc/quorate/cluster.toml)"

@@ -123,6 +123,10 @@ impl Planner<'_> {
         let writes = |format| disk_steps.iter().any(|step| step.action == Action::Format(format));
         self.check_changes(writes(Format::Qdisk), plan);
         checks::witness(self.machines, self.cluster, plan);
+        let failed = self.machines[0].one("service-failed");
+        if self.cluster.services.iter().any(|service| service.name == failed) {
+            plan.warn(format!("Service {failed} cannot run. `quorate services` says why, and how to start it again."));
+        }
         self.install(plan);
         self.install_tools(&writes, plan);
         self.check_disk(plan);
