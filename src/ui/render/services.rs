@@ -13,6 +13,9 @@ use super::ids;
 use crate::base::directives::Flags;
 use crate::base::service::State;
 
+/// With more services than this, `status` does not name their owners.
+const OWNERS_MAX: usize = 3;
+
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     let Some(width) = rows(snapshot).map(|row| row.name().len().max("Service".len())).max() else {
         writeln!(out, "No services: the configuration has no [[service]].")?;
@@ -77,14 +80,19 @@ pub(super) fn status_line(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::R
     }
     let running = || rows(snapshot).filter(|row| row.condition() == Condition::Running);
     let here = running().filter(|row| row.owner() == Some(snapshot.status.node)).count();
-    write!(out, "Services: {} of {} running, {here} on this node", running().count(), rows(snapshot).count())?;
+    let count = rows(snapshot).count();
+    write!(out, "Services: {} of {count} running, {here} on this node", running().count())?;
     if snapshot.drained().contains(snapshot.status.node) {
         out.write_str(", which is drained")?;
     }
     for row in rows(snapshot) {
         match row.condition() {
             Condition::Running if row.has(Flags::FROZEN) => write!(out, "; {} frozen", row.name())?,
-            Condition::Running => {}
+            Condition::Running => {
+                if let Some(owner) = row.owner().filter(|_| count <= OWNERS_MAX) {
+                    write!(out, "; {} on {}", row.name(), snapshot.name(owner))?;
+                }
+            }
             condition => write!(out, "; {} {}", row.name(), condition.as_str())?,
         }
     }

@@ -56,7 +56,7 @@ pub fn answer(command: &ServiceCommand, snapshot: &Snapshot<'_>, out: &mut dyn W
         return print(Waiting, UNCONFIRMED);
     }
     let progress = match row {
-        Some(row) => describe(of_service(request, &row), &row, out),
+        Some(row) => describe(of_service(request, &row), &row, request.node, out),
         None => of_node(request.verb == Verb::Drain, request.node.unwrap_or(status.node), snapshot, out),
     }?;
     let should_last = matches!(request.verb, Verb::Stop | Verb::Freeze | Verb::Drain);
@@ -78,12 +78,12 @@ pub fn settled(name: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outc
     if !row.outdated().is_empty() {
         let holds_old = |other: &Row<'_>| !other.outdated().intersection(other.holders()).is_empty();
         return match rows(snapshot).filter(holds_old).find(|other| other.has(Flags::FROZEN) || stays_stuck(other)) {
-            Some(blocker) => describe(Failed, &blocker, out),
+            Some(blocker) => describe(Failed, &blocker, None, out),
             None => {
                 let mut outdated = snapshot.agent.services.overview.iter().flat_map(|it| it.all_outdated());
                 let is_stuck =
                     outdated.any(|(node, (_, state))| row.outdated().contains(node) && state == State::Stuck);
-                describe(if is_stuck { Failed } else { Waiting }, &row, out)
+                describe(if is_stuck { Failed } else { Waiting }, &row, None, out)
             }
         };
     }
@@ -96,7 +96,7 @@ pub fn settled(name: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outc
         Failed if rows(snapshot).any(makes_room) => Waiting,
         progress => progress,
     };
-    describe(progress, &row, out)
+    describe(progress, &row, None, out)
 }
 
 /// Rule V6: until every member has reported, one may still act on an older order.
@@ -201,7 +201,7 @@ fn of_node(drain: bool, node: NodeId, snapshot: &Snapshot<'_>, out: &mut dyn Wri
     };
     for progress in [Failed, Waiting] {
         if let Some(row) = rows(snapshot).find(|row| progress_of(row) == progress) {
-            describe(progress, &row, out)?;
+            describe(progress, &row, None, out)?;
             if progress == Failed {
                 writeln!(out, "{name} stays drained until `undrain {name}`.")?;
             }
@@ -219,8 +219,8 @@ fn of_node(drain: bool, node: NodeId, snapshot: &Snapshot<'_>, out: &mut dyn Wri
     Ok(Done)
 }
 
-/// Answers with the service's condition, and after a failure with the reasons.
-fn describe(progress: Progress, row: &Row<'_>, out: &mut dyn Write) -> Outcome {
+/// Answers with the service's condition, and after a failure with the reasons. `target` is the node that was asked for.
+fn describe(progress: Progress, row: &Row<'_>, target: Option<NodeId>, out: &mut dyn Write) -> Outcome {
     let (name, snapshot) = (row.name(), row.snapshot);
     match row.condition() {
         Condition::Failed => write!(out, "Service {name} has failed")?,
@@ -230,6 +230,9 @@ fn describe(progress: Progress, row: &Row<'_>, out: &mut dyn Write) -> Outcome {
     }
     if !row.holders().is_empty() {
         write!(out, " on {}", some_nodes(snapshot, row.holders()))?;
+        if let Some(missed) = target.filter(|node| progress == Failed && !row.holders().contains(*node)) {
+            write!(out, " instead of {}", snapshot.name(missed))?;
+        }
     }
     writeln!(out, "{}.", if row.has(Flags::FROZEN) { ", frozen" } else { "" })?;
     if progress == Failed || (progress == Waiting && matches!(row.condition(), Condition::Waiting | Condition::Stuck)) {
