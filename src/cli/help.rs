@@ -118,7 +118,7 @@ pub(super) fn text() -> String {
         }
     }
     text + "
-Each command shows its options with --help.
+A new cluster begins with `quorate setup`. Each command has its own --help.
 Exit codes: 0 done (status: quorate), 1 not quorate or not done, 2 bad command
 line, 3 no agent, 4 not allowed, 5 bad configuration, 6 device, 7 timeout.
 "
