@@ -4,11 +4,13 @@ use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixListener;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 
+use quorate::cli::CONFIRMATION;
 use quorate::config::schema::text;
 use quorate::ui::answer;
 
+use crate::support::process::line::Line;
 use crate::support::scene::{active, with};
 use crate::support::text::unwrapped;
 
@@ -267,6 +269,27 @@ fn nobody_is_asked_about_a_request_that_would_be_refused() {
     server.join().unwrap();
     assert_eq!((code, out.as_str()), (Some(2), "The others evict it.\n"));
     assert_eq!(err, "quorate fence: no terminal to confirm on; use --yes\n");
+}
+
+#[test]
+fn only_the_whole_word_confirms() {
+    for (at, (answers, is_confirmed)) in
+        [(&["yes"][..], true), (&["y", "yes"], true), (&["y", "y"], false), (&["no"], false)].into_iter().enumerate()
+    {
+        let (name, server) = serve(&format!("confirm-{at}"), b"quorate 1 0\nThe others evict it.\n");
+        let mut line = Line::new();
+        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        command.args(["fence", "my-vm3", "--socket", &name]).stdin(line.theirs()).stdout(line.theirs());
+        let child = command.stderr(Stdio::piped()).spawn().unwrap();
+        server.join().unwrap();
+        for (question, answer) in [CONFIRMATION, "Type the whole word: "].iter().zip(answers) {
+            line.wait(question);
+            line.type_in(&format!("{answer}\n"));
+        }
+        // The server has ended, so a confirmed request finds no agent.
+        let expected = if is_confirmed { 3 } else { 1 };
+        assert_eq!(child.wait_with_output().unwrap().status.code(), Some(expected), "{answers:?}");
+    }
 }
 
 #[test]
