@@ -116,7 +116,8 @@ fn agent(story: &Story, watch: &Watch<'_>, id: u8) -> Result<()> {
     let opened: Vec<&str> = opened.into_iter().filter(|to| to.starts_with('/')).collect();
     story.saw(format_args!("one agent, process {}; open files: {}", found[0], opened.join(" ")));
     // Device nodes and kernel pseudo-files are the same under every root, and /run is moved to the new one.
-    let of_a_root = |to: &&&str| **to != "/" && !["/dev/", "/proc/", "/run/"].iter().any(|kept| to.starts_with(kept));
+    let of_a_root =
+        |to: &&&str| **to != "/" && !["/dev/", "/proc/", "/sys/", "/run/"].iter().any(|kept| to.starts_with(kept));
     let other: Vec<&&str> = opened.iter().filter(of_a_root).collect();
     ensure!(other.is_empty(), "the agent still uses {other:?}");
     Ok(())
