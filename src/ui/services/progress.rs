@@ -9,7 +9,7 @@ use super::row::{Condition, Row, rows};
 use crate::api::State as Progress;
 use crate::api::State::{Done, Failed, Waiting};
 use crate::base::directives::{Flags, ServiceRequest, Verb};
-use crate::base::service::{Obstacle, Order, State};
+use crate::base::service::{Obstacle, Order, ServiceReport, State};
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::services::ServiceRefused::NoDisk;
 use crate::cluster::status::Stage;
@@ -168,12 +168,13 @@ fn of_start(row: &Row<'_>, target: Option<NodeId>) -> Progress {
         Some(Obstacle::Failed(_)) => row.report(node).state == State::Unknown,
         Some(_) => false,
     };
+    // The give-up that a standby keeps of an old failure bars only a fail-back.
+    let is_untried = |report: ServiceReport| report.give_ups == 0 || (target.is_none() && report.failure.is_none());
     if row.has(Flags::STOPPED | Flags::FROZEN) || row.awaited().is_some() || stays_stuck(row) {
         Failed
     } else if row.condition() == Condition::Running && row.owner().as_ref().is_some_and(is_target) {
         Done
-    } else if row.condition() == Condition::Stopping
-        || row.nodes_with(|report| report.give_ups == 0).iter().filter(is_target).any(may_run)
+    } else if row.condition() == Condition::Stopping || row.nodes_with(is_untried).iter().filter(is_target).any(may_run)
     {
         Waiting
     } else {

@@ -321,6 +321,11 @@ fn a_command_is_done_only_when_all_members_have_reached_its_goal() {
         ("service freeze web", |w| w.agreed(Verb::Freeze, None).and(|w| w.report(1).busy = true), Waiting),
         ("drain", draining, Waiting),
         ("drain", |w| draining(w).is(1, State::Stopped).is(2, State::Starting), Waiting),
+        (
+            "drain",
+            |w| draining(w).is(1, State::Stopped).and(|w| (1..=4).for_each(|id| w.report(id).give_ups = 1)),
+            Waiting,
+        ),
         ("drain", |w| draining(w).is(1, State::Stopped).is(2, State::Running), Done),
         ("drain", |w| draining(w).stuck(OnStuck::ResetOnce), Failed),
         ("drain", |w| draining(w).agreed(Verb::Freeze, None), Failed),
