@@ -14,10 +14,10 @@ use crate::config::service::Kind;
 const BOOTED: &str = "/run/systemd/system";
 /// In systemd's search path. Creating `BOOTED` instead would make the tools of an initramfs believe that it runs.
 const DROP_INS: &str = "/run/systemd/system.control";
-pub(crate) const DROP_IN: &str = "50-quorate.conf";
+const DROP_IN: &str = "50-quorate.conf";
 /// Contains a file for each unit that may run here, with its invocation id and main process when it was last seen
 /// active.
-const OWNED: &str = "/run/quorate/own";
+pub(crate) const OWNED: &str = "/run/quorate/own";
 
 /// True if systemd manages this machine.
 pub fn has_systemd() -> bool {

@@ -10,7 +10,7 @@ use crate::cli::remote::{Machine, quote};
 use crate::cli::tasks;
 use crate::config::service::{Kind, Service};
 use crate::config::{Cluster, Node};
-use crate::resource::unit::DROP_IN;
+use crate::resource::unit::OWNED;
 
 /// The machines that answered, this one first.
 pub(super) struct Hosts {
@@ -110,7 +110,8 @@ impl Hosts {
 
     fn check_unit(&self, cluster: &Cluster, service: &Service, kind: &Kind, plan: &mut Plan) {
         let Kind::Unit(unit) = kind else { return };
-        let script = format!("systemctl show -p LoadState,ActiveState,UnitFileState,DropInPaths -- {}", quote(unit));
+        let show = "systemctl show -p LoadState,ActiveState,UnitFileState";
+        let script = format!("{show} -- {0}; systemctl cat -- {0}; true", quote(unit));
         let may_run = |node: &Node| service.nodes.is_empty() || service.nodes.contains(&node.id);
         let (mut missing, mut in_use) = (Vec::new(), Vec::new());
         for (link, machine) in self.links.iter().zip(&self.surveys) {
@@ -120,8 +121,8 @@ impl Hosts {
             // Without an answer only the warning is lost: the agent probes the unit in any case.
             let state = block_on(link.run(&script, 30)).unwrap_or_default();
             let has = |line| state.lines().any(|own| own == line);
-            // After a `config apply` the copy that runs may be the cluster's own.
-            if (has("ActiveState=active") || has("UnitFileState=enabled")) && !state.contains(DROP_IN) {
+            // After a `config apply` the unit has the agent's drop-in, and the copy that runs is the cluster's own.
+            if (has("ActiveState=active") || has("UnitFileState=enabled")) && !state.contains(OWNED) {
                 in_use.push(machine.name());
             } else if has("LoadState=not-found") && node_of(cluster, machine).is_some_and(may_run) {
                 missing.push(machine.name());

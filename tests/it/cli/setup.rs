@@ -163,7 +163,7 @@ fn new_units_that_are_missing_or_in_use_are_named_before_any_change() {
     machines.run("n1", &format!("echo '{resource}' >>/etc/quorate/cluster.toml"));
     let warnings = ["There is no unit a.service on n2.", "a.service is running or enabled on n1, n3."];
     machines.expect("setup --start later --dry-run", 0, &warnings);
-    machines.run("n1", "echo DropInPaths=/run/systemd/system.control/a.service.d/50-quorate.conf >>/etc/unit");
+    machines.run("n1", "echo AssertPathExists=/run/quorate/own/a.service >>/etc/unit");
     machines.expect("setup --start later --yes", 0, &["a.service is running or enabled on n3."]);
     // From now on it is the cluster that runs the unit.
     assert!(!machines.expect("setup --start later --yes", 0, &[]).contains("a.service is running"));
