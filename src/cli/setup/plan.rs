@@ -123,10 +123,6 @@ impl Planner<'_> {
         let writes = |format| disk_steps.iter().any(|step| step.action == Action::Format(format));
         self.check_changes(writes(Format::Qdisk), plan);
         checks::witness(self.machines, self.cluster, plan);
-        let failed = self.machines[0].one("service-failed");
-        if self.cluster.services.iter().any(|service| service.name == failed) {
-            plan.warn(format!("Service {failed} cannot run. `quorate services` says why, and how to start it again."));
-        }
         self.install(plan);
         self.install_tools(&writes, plan);
         self.check_disk(plan);
@@ -168,6 +164,10 @@ impl Planner<'_> {
     /// Compares the file with the configuration that this machine boots with.
     fn check_changes(&self, formats_qdisk: bool, plan: &mut Plan) {
         let Some(before) = self.machines[0].installed() else { return };
+        let failed = self.machines[0].one("service-failed");
+        if before.services.iter().any(|service| service.name == failed) {
+            plan.warn(format!("Service {failed} cannot run. `quorate services` says why."));
+        }
         for node in before.nodes.iter().filter(|node| self.cluster.node(node.id).is_none()) {
             plan.warn(format!(
                 "{} is removed, but still has the cluster key. It must have left; then remove the package and \
