@@ -30,10 +30,10 @@ pub struct WaitCommand {
     /// as --active, then until this service runs, unless it is stopped or frozen; exit code 1 if no member can run it
     #[argh(option)]
     pub service: Option<String>,
-    /// timeout in seconds (default: none)
+    /// seconds to wait for the cluster, and again for the disks and for the service (default: for ever)
     #[argh(option)]
     pub timeout: Option<u64>,
-    /// seconds between reports of what it waits for (default: one report)
+    /// seconds between reports of what the cluster waits for (default: one report)
     #[argh(option)]
     pub progress: Option<u64>,
     /// the agent's socket, if several run (default: the only one)
