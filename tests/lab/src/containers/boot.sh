@@ -6,7 +6,8 @@ echo $$ >"$4/cgroup.procs"
 ip link add eth0 type veth peer name "to-$1" netns "$6"
 ip address add "$2" dev eth0
 ip link set lo up
-ip link set eth0 address "02:00:00:00:00:0${1##*[!0-9]}" up
+ip=${2%/*}
+ip link set eth0 address "02:00:00:00:00:$(printf %02x "${ip##*.}")" up
 ip route add default via 10.0.0.254
 
 # The kernel removes the loop device when the container's last process has ended.
