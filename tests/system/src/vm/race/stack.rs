@@ -97,6 +97,7 @@ impl Stack {
                 format!("[Match]\nMACAddress={mac}\n[Network]\nAddress=10.0.0.{id}/24\nLinkLocalAddressing=no\n");
             tree.add_file(&format!("etc/systemd/network/node{id}.network"), 0o644, network)?;
         }
+        tree.run(include_str!("metadata.sh"))?;
         tree.run("head -c 256 /dev/urandom >/etc/corosync/authkey && systemctl -q enable systemd-networkd")
     }
 }
