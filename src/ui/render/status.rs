@@ -189,8 +189,8 @@ fn warnings(snapshot: &Snapshot<'_>, mut emit: impl FnMut(fmt::Arguments<'_>) ->
     if let Some((disk, device)) = alike(snapshot, |disk| disk.drain_ms > 0 && (disk.lio || cannot_abort(disk))) {
         let target = if disk.lio { "is on LIO, which does not abort" } else { "cannot abort" };
         emit(format_args!(
-            "{device} {target} the queued writes of a fenced node. Each fence waits {} for them \
-             (fencing.drain_ms); a slower write can still reach the disk",
+            "{device} {target} the queued writes of a fenced node. Each fence waits {} for them. If they can \
+             take longer, raise fencing.drain_ms, or they may damage data",
             Age(disk.drain_ms.into())
         ))?;
     }
