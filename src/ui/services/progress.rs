@@ -170,12 +170,14 @@ fn of_start(row: &Row<'_>, target: Option<NodeId>) -> Progress {
     };
     // The give-up that a standby keeps of an old failure bars only a fail-back.
     let is_untried = |report: ServiceReport| report.give_ups == 0 || (target.is_none() && report.failure.is_none());
+    // A start that is under way gets its time, however often it has failed before.
+    let starting = if row.condition() == Condition::Starting { row.holders() } else { NodeSet::EMPTY };
+    let candidates = row.nodes_with(is_untried).union(starting);
     if row.has(Flags::STOPPED | Flags::FROZEN) || row.awaited().is_some() || stays_stuck(row) {
         Failed
     } else if row.condition() == Condition::Running && row.owner().as_ref().is_some_and(is_target) {
         Done
-    } else if row.condition() == Condition::Stopping || row.nodes_with(is_untried).iter().filter(is_target).any(may_run)
-    {
+    } else if row.condition() == Condition::Stopping || candidates.iter().filter(is_target).any(may_run) {
         Waiting
     } else {
         Failed

@@ -310,6 +310,14 @@ fn a_command_is_done_only_when_all_members_have_reached_its_goal() {
         ("service restart web", |w| w.log(ServiceEvent::NotDone(request(Verb::Restart, None))), Failed),
         (start, |w| w.agreed(Verb::Start, None).unable(1, DAMAGED), Waiting),
         (start, |w| w.agreed(Verb::Start, None).unable(1, DAMAGED).unable(2, DAMAGED).unable(3, MISSING), Failed),
+        (
+            start,
+            |w| {
+                let failed = |report: &mut ServiceReport| (report.give_ups, report.failure) = (1, Some(DAMAGED));
+                w.agreed(Verb::Start, None).is(1, State::Starting).and(|w| (1..=5).for_each(|id| failed(w.report(id))))
+            },
+            Waiting,
+        ),
         (start, |w| w.owner_evicted().agreed(Verb::Start, None), Failed),
         (go, |w| moving(w).is(1, State::Running), Waiting),
         (go, |w| moving(w).is(2, State::Running), Done),
