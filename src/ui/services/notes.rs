@@ -48,8 +48,8 @@ pub fn each(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     match row.condition() {
         Condition::Unknown => return Ok(()),
         Condition::Failed if let Some(node) = row.owner() => emit(format_args!(
-            "only partly up: {} keeps the resources before the one that fails, and tries that again. After a repair, \
-             `service start {}` does so at once.",
+            "only partly up: {} keeps the resources before the one that fails. The next try may move them, so \
+             `service freeze {}` before a repair. Then thaw and start it.",
             row.snapshot.name(node),
             row.name()
         ))?,
