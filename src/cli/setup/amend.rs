@@ -9,6 +9,7 @@ use crate::api::report::ConfigStatus;
 use crate::base::mac;
 use crate::cluster::Settings;
 use crate::config::device::lun_of;
+use crate::config::service::Kind;
 use crate::config::{Cluster, Node};
 use crate::ui::messages::Count;
 
@@ -37,6 +38,11 @@ pub(super) fn choices(
     }
     let first = cluster.nodes[0].addresses[0];
     let note = |key| source.note(key).filter(|_| !options.no_file_system).map(String::from);
+    let service = note("service");
+    let mount_point = service.as_deref().and_then(|given| given.split_once(':')).unwrap_or_default().1;
+    let is_xfs = cluster.services.has(&|kind| {
+        matches!(kind, Kind::Mount { directory, file_system, .. } if directory == mount_point && file_system == "xfs")
+    });
     let choices = Choices {
         name: cluster.name.as_str().into(),
         network: network(first.ip, first.prefix),
@@ -45,9 +51,9 @@ pub(super) fn choices(
         qdisk: cluster.qdisk.as_ref().map(|qdisk| qdisk.device.as_str().into()),
         named_partitions: true,
         gfs2: note("gfs2"),
-        service: note("service"),
+        service,
         group: note("group"),
-        is_xfs: source.note("file system") == Some("xfs"),
+        is_xfs,
         address: options.address.clone().filter(|given| source.0.contains(given)),
     };
     for (option, given, chosen) in [

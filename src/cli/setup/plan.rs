@@ -214,11 +214,12 @@ impl Planner<'_> {
 
     /// `writes` tells whether a step formats a disk in that way.
     fn install_tools(&self, writes: &dyn Fn(Format) -> bool, plan: &mut Plan) {
-        let Choices { gfs2, is_xfs, .. } = self.storage.choices;
+        let Choices { gfs2, service, is_xfs, .. } = self.storage.choices;
         for (program, package, here, everywhere) in [
             ("sfdisk", "fdisk", writes(Format::Partitions), false),
             ("lvm", "lvm2", false, system::uses_lvm(self.cluster)),
-            ("mkfs.ext4", "e2fsprogs", writes(Format::Service) && !is_xfs, false),
+            // A node that takes the service over needs the fsck.
+            ("mkfs.ext4", "e2fsprogs", false, service.is_some() && !is_xfs),
             ("mkfs.xfs", "xfsprogs", false, *is_xfs),
             ("mkfs.gfs2", "gfs2-utils", false, gfs2.is_some()),
         ] {
