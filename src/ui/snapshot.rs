@@ -78,6 +78,8 @@ pub struct AgentInfo<'a> {
     pub disks: &'a [DiskInfo],
     /// A configuration that this node refused recently, and why.
     pub refused_config: Option<(ConfigStamp, &'a str)>,
+    /// The number, from 1, of the first hook whose last run has failed.
+    pub failed_hook: Option<usize>,
     /// The disks are files and reservations are emulated: nothing is actually fenced.
     pub emulated: bool,
     /// The agent is PID 1, so no other program shuts the machine down.

@@ -131,6 +131,8 @@ struct Runner {
     told: Option<Subjects>,
     /// It is not told the health before this time.
     retry_ms: u64,
+    /// Its last run has failed.
+    has_failed: bool,
 }
 
 /// The hook's name in log lines.
@@ -164,6 +166,7 @@ impl Hooks {
                 busy: false,
                 told: Some(Subjects::NONE),
                 retry_ms: 0,
+                has_failed: false,
             });
         }
         Ok(Hooks { hooks, me, committed: None, active: None })
@@ -298,6 +301,11 @@ impl Hooks {
         }
     }
 
+    /// The number, from 1, of the first hook whose last run has failed.
+    pub fn failed(&self) -> Option<usize> {
+        self.hooks.iter().find(|hook| hook.has_failed).map(|hook| hook.number)
+    }
+
     /// True if all notifications have been delivered.
     pub fn are_idle(&self) -> bool {
         self.hooks.iter().all(Runner::is_idle)
@@ -326,7 +334,8 @@ impl Runner {
     }
 
     fn report(&mut self, done: &Done) {
-        if done.kind == Kind::Health && done.outcome != Outcome::Good {
+        self.has_failed = done.outcome != Outcome::Good;
+        if done.kind == Kind::Health && self.has_failed {
             (self.told, self.retry_ms) = (None, clock::boottime_ms() + RETRY_MS);
         }
         let (word, took_ms, timeout_ms) = (done.kind.as_str(), done.took_ms, self.timeout_ms);

@@ -66,7 +66,7 @@ impl Agent {
         let (started_cpu_ms, request_pending) = (self.started_cpu_ms, self.request_pending);
         let refused = configs.refused(now_ms).map(|(config, why)| (config, because(why)));
         let (lasting, installed) = (Cell::new(onsets.lasting()), Cell::new(self.installed));
-        let troubles = onsets.lasting().troubles();
+        let (troubles, failed_hook) = (onsets.lasting().troubles(), hooks.failed());
         // A node that leaves no longer sees the faults, which is not their end.
         let tells_health = !matches!(leaving, Leaving::Asking { .. } | Leaving::Gone);
         // The request accepted in this turn, with the node that it names.
@@ -108,6 +108,7 @@ impl Agent {
                 mismatches,
                 disks: machine.disks.infos(),
                 refused_config: refused.as_ref().map(|(config, why)| (*config, why.as_str())),
+                failed_hook,
                 emulated,
                 is_init: process::is_init(),
                 in_kernel_domain: process::is_in_kernel_domain(),

@@ -154,7 +154,7 @@ fn health_json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
     })
 }
 
-/// The limits of this cluster's fencing, given its configuration and its disks.
+/// The limits of this cluster's fencing, given its configuration and its disks, and a hook that fails.
 fn warnings(snapshot: &Snapshot<'_>, mut emit: impl FnMut(fmt::Arguments<'_>) -> fmt::Result) -> fmt::Result {
     let fencing = snapshot.agent.cluster.fencing;
     if snapshot.agent.emulated {
@@ -164,6 +164,9 @@ fn warnings(snapshot: &Snapshot<'_>, mut emit: impl FnMut(fmt::Arguments<'_>) ->
             "the agent has no watchdog: if it hangs or is killed, this machine is fenced but not reset, and its \
              daemons keep running. The log of its start says why"
         ))?;
+    }
+    if let Some(number) = snapshot.agent.failed_hook {
+        emit(format_args!("hook[{number}] has failed, so you may have missed a page. The agent's log says why"))?;
     }
     let cluster = snapshot.agent.cluster;
     if cluster.key == EXAMPLE_KEY {

@@ -73,6 +73,7 @@ pub fn with_snapshot<T>(
         mismatches: &[],
         is_init: true,
         in_kernel_domain: false,
+        failed_hook: None,
         has_watchdog: true,
         refused_config: None,
         emulated,

@@ -77,6 +77,7 @@ fn hooks_are_informed_of_joins_leaves_and_fences() {
     wait_event(&lab, 2, 0, "node-fenced my-vm3 3 of 1 2");
     let between = &events(&lab, 1)[fencing..fenced];
     assert!(between.iter().any(|line| line.starts_with("active ")), "the activation completes a fence: {between:?}");
+    assert!(!lab.quorate(1, &["status"]).1.contains("hook["));
 }
 
 #[test]
@@ -127,6 +128,7 @@ fn a_hanging_hook_is_killed_and_delays_no_other() {
          check");
     at("hook[5] (/bin/sh): quorate killed by signal 11 after ");
     at("hook[6]: ,/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin");
+    assert!(lab.quorate(1, &["status"]).1.contains("Warning: hook[1] has failed"));
 }
 
 /// A logger that keeps the lines.

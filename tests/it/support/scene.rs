@@ -378,6 +378,7 @@ pub fn with_plocks<T>(
         mismatches: &[],
         is_init: true,
         in_kernel_domain: false,
+        failed_hook: None,
         has_watchdog: true,
         refused_config: None,
         emulated: false,
