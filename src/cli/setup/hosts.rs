@@ -4,7 +4,7 @@ use smol::block_on;
 
 use super::amend::node_of;
 use super::source::Source;
-use super::step::Plan;
+use super::step::{Action, Plan};
 use super::survey::{self, Survey};
 use crate::cli::remote::{Machine, quote};
 use crate::cli::tasks;
@@ -101,29 +101,53 @@ impl Hosts {
         }
     }
 
-    /// Warns of new units that are missing, or that the system still starts by itself.
+    /// Warns of new units that are missing or running, and plans to disable those that a package has enabled.
     pub fn check_units(&self, cluster: &Cluster, plan: &mut Plan) {
+        // A unit is disabled only when the cluster has taken it over, but a reboot may end the run.
+        let reboots = plan.steps.iter().position(|step| step.action == Action::Reboot);
+        let last_steps = plan.steps.split_off(reboots.unwrap_or(plan.steps.len()));
         for service in cluster.services.iter() {
             service.kinds().for_each(|kind| self.check_unit(cluster, &service, &kind, plan));
+        }
+        plan.steps.extend(last_steps);
+    }
+
+    /// Warns of hooks that cannot run. Otherwise that would show only at the first fault.
+    pub fn check_hooks(&self, cluster: &Cluster, plan: &mut Plan) {
+        for program in cluster.hooks.iter().filter_map(|hook| hook.command.split('\0').next()) {
+            let script = format!("[ -f {0} ] && [ -x {0} ] || echo missing", quote(program));
+            let answers = tasks::all(self.links.iter().map(|link| link.run(&script, 30)));
+            let lacking = self.surveys.iter().zip(answers).filter(|(_, said)| said.as_deref() == Ok("missing\n"));
+            let names: Vec<&str> = lacking.map(|(machine, _)| machine.name()).collect();
+            if !names.is_empty() {
+                let names = names.join(", ");
+                plan.warn(format!("The hook {program} cannot run on {names}. Install it, and make it executable."));
+            }
         }
     }
 
     fn check_unit(&self, cluster: &Cluster, service: &Service, kind: &Kind, plan: &mut Plan) {
         let Kind::Unit(unit) = kind else { return };
-        let show = "systemctl show -p LoadState,ActiveState,UnitFileState";
+        let show = "systemctl show -p Id,LoadState,ActiveState,UnitFileState,FragmentPath";
         let script = format!("{show} -- {0}; systemctl cat -- {0}; true", quote(unit));
         let may_run = |node: &Node| service.nodes.is_empty() || service.nodes.contains(&node.id);
-        let (mut missing, mut in_use) = (Vec::new(), Vec::new());
-        for (link, machine) in self.links.iter().zip(&self.surveys) {
+        let (mut missing, mut running, mut enabled) = (Vec::new(), Vec::new(), Vec::new());
+        // Without an answer only a warning or a step is lost: the agent guards and probes the unit in any case.
+        for (machine, state) in self.surveys.iter().zip(tasks::all(self.links.iter().map(|it| it.run(&script, 30)))) {
+            let state = state.unwrap_or_default();
+            let has = |line: &str| state.lines().any(|own| own == line);
+            // `systemctl disable` would also delete the link by which an alias or an admin's own unit exists.
+            let is_packaged =
+                ["/usr", ""].iter().any(|usr| state.contains(&format!("FragmentPath={usr}/lib/systemd/")));
+            if has("UnitFileState=enabled") && is_packaged && has(&format!("Id={unit}")) {
+                enabled.push(machine.name());
+            }
             if machine.installed().is_some_and(|before| before.services.has(&|old| old == kind)) {
                 continue;
             }
-            // Without an answer only the warning is lost: the agent probes the unit in any case.
-            let state = block_on(link.run(&script, 30)).unwrap_or_default();
-            let has = |line| state.lines().any(|own| own == line);
             // After a `config apply` the unit has the agent's drop-in, and the copy that runs is the cluster's own.
-            if (has("ActiveState=active") || has("UnitFileState=enabled")) && !state.contains(OWNED) {
-                in_use.push(machine.name());
+            if has("ActiveState=active") && !state.contains(OWNED) {
+                running.push(machine.name());
             } else if has("LoadState=not-found") && node_of(cluster, machine).is_some_and(may_run) {
                 missing.push(machine.name());
             }
@@ -131,13 +155,16 @@ impl Hosts {
         if !missing.is_empty() {
             plan.warn(format!("There is no unit {unit} on {}. Correct its name, or install it.", missing.join(", ")));
         }
-        if !in_use.is_empty() {
+        if !running.is_empty() {
             plan.warn(format!(
-                "{unit} is running or enabled on {}. From now on only the cluster may start it, and running copies \
-                 may be stopped. Run `systemctl disable --now {unit}` there first.",
-                in_use.join(", ")
+                "{unit} is running on {}. From now on only the cluster starts it, and it may stop these copies.",
+                running.join(", ")
             ));
         }
+        // An upgrade of its package starts an enabled unit. On a standby that fails, and with it the upgrade.
+        plan.on_each(&self.surveys, &format!("Disable {unit}, which the cluster starts"), Action::Run, &|machine| {
+            enabled.contains(&machine.name()).then(|| format!("systemctl disable -- {}", quote(unit)))
+        });
     }
 
     /// Returns why machines could not be added.

@@ -81,7 +81,10 @@ impl SetupCommand {
         }
         if self.output.is_none() {
             goal.choices.directory().into_iter().for_each(|directory| hosts.check_mount_point(directory, &mut plan));
-            goal.cluster.iter().for_each(|cluster| hosts.check_units(cluster, &mut plan));
+            if let Some(cluster) = &goal.cluster {
+                hosts.check_units(cluster, &mut plan);
+                hosts.check_hooks(cluster, &mut plan);
+            }
             probe::ports(&hosts, goal, &mut plan);
         }
         plan.problems.iter().for_each(|problem| report.problem(problem));

@@ -155,18 +155,35 @@ fn new_units_that_are_missing_or_in_use_are_named_before_any_change() {
     };
     machines.expect(&format!("{SETUP} --yes"), 0, &[]);
     machines.run("n1", r"s=${PATH%%:*}/systemctl; rm $s; printf '#!/bin/sh\ncat /etc/unit\n' >$s; chmod +x $s");
-    let states = [("n1", "ActiveState=active"), ("n2", "LoadState=not-found"), ("n3", "UnitFileState=enabled")];
-    for (host, state) in states {
-        machines.run(host, &format!("echo {state} >/etc/unit"));
+    // Only the third has a unit that outlasts `systemctl disable`. The first has a link, and the second an alias.
+    for (host, state) in [
+        ("n1", "ActiveState=active Id=a.service FragmentPath=/etc/systemd/system/a.service"),
+        ("n2", "LoadState=not-found Id=b.service FragmentPath=/lib/systemd/system/b.service"),
+        ("n3", "Id=a.service FragmentPath=/usr/lib/systemd/system/a.service"),
+    ] {
+        machines.run(host, &format!(r"printf '%s\n' UnitFileState=enabled {state} >/etc/unit"));
     }
     let resource = "[[service.resource]]\nkind = \"unit\"\nunit = \"a.service\"";
     machines.run("n1", &format!("echo '{resource}' >>/etc/quorate/cluster.toml"));
-    let warnings = ["There is no unit a.service on n2.", "a.service is running or enabled on n1, n3."];
-    machines.expect("setup --start later --dry-run", 0, &warnings);
+    let disable = r#""machines":["n3"],"routine":false,"command":"systemctl disable -- a.service""#;
+    let texts = ["There is no unit a.service on n2.", "a.service is running on n1.", disable];
+    machines.expect("setup --start later --dry-run", 0, &texts);
     machines.run("n1", "echo AssertPathExists=/run/quorate/own/a.service >>/etc/unit");
-    machines.expect("setup --start later --yes", 0, &["a.service is running or enabled on n3."]);
-    // From now on it is the cluster that runs the unit.
     assert!(!machines.expect("setup --start later --yes", 0, &[]).contains("a.service is running"));
+    // From now on it is the cluster that runs the unit, but one that is enabled again is disabled again.
+    machines.run("n1", "echo ActiveState=active >/etc/unit");
+    let plan = machines.expect("setup --start reboot --dry-run", 0, &[disable]);
+    assert!(!plan.contains("a.service is running") && plan.find("Disable") < plan.find("Reboot"), "{plan}");
+}
+
+#[test]
+fn a_hook_that_cannot_run_is_named() {
+    let Some(machines) = Machines::new("a_hook_that_cannot_run_is_named") else { return };
+    machines.expect(&format!("{SETUP} --yes"), 0, &[]);
+    machines.run("n1", r#"printf '[[hook]]\nprogram = "/etc/page"\n' >>/etc/quorate/cluster.toml"#);
+    machines.run("n1", "touch /etc/page && chmod +x /etc/page");
+    machines.run("n2", "touch /etc/page");
+    machines.expect("setup --start later --dry-run", 0, &["The hook /etc/page cannot run on n2, n3."]);
 }
 
 #[test]
