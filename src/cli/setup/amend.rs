@@ -40,7 +40,7 @@ pub(super) fn choices(
     let note = |key| source.note(key).filter(|_| !options.no_file_system).map(String::from);
     let service = note("service");
     let mount_point = service.as_deref().and_then(|given| given.split_once(':')).unwrap_or_default().1;
-    let is_xfs = cluster.services.has(&|kind| {
+    let mounts_xfs = cluster.services.has(&|kind| {
         matches!(kind, Kind::Mount { directory, file_system, .. } if directory == mount_point && file_system == "xfs")
     });
     let choices = Choices {
@@ -53,7 +53,7 @@ pub(super) fn choices(
         gfs2: note("gfs2"),
         service,
         group: note("group"),
-        is_xfs,
+        is_xfs: mounts_xfs || source.note("file system") == Some("xfs"),
         address: options.address.clone().filter(|given| source.0.contains(given)),
     };
     for (option, given, chosen) in [

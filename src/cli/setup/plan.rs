@@ -105,6 +105,9 @@ fn lacks_fstab_line(choices: &Choices, machine: &Survey) -> bool {
     choices.gfs2.as_ref().is_some_and(|directory| machine.about("fstab", directory).is_empty())
 }
 
+/// Tells whether a machine needs something.
+type Needs<'a> = &'a dyn Fn(&Survey) -> bool;
+
 struct Planner<'a> {
     options: &'a SetupCommand,
     machines: &'a [Survey],
@@ -215,17 +218,18 @@ impl Planner<'_> {
     /// `writes` tells whether a step formats a disk in that way.
     fn install_tools(&self, writes: &dyn Fn(Format) -> bool, plan: &mut Plan) {
         let Choices { gfs2, service, is_xfs, .. } = self.storage.choices;
-        for (program, package, here, everywhere) in [
-            ("sfdisk", "fdisk", writes(Format::Partitions), false),
-            ("lvm", "lvm2", false, system::uses_lvm(self.cluster)),
-            // A node that takes the service over needs the fsck.
-            ("mkfs.ext4", "e2fsprogs", false, service.is_some() && !is_xfs),
-            ("mkfs.xfs", "xfsprogs", false, *is_xfs),
-            ("mkfs.gfs2", "gfs2-utils", false, gfs2.is_some()),
-        ] {
-            let needs = |machine: &Survey| {
-                machine.all("lacks").contains(&program) && (everywhere || (here && machine.host.is_empty()))
-            };
+        let formats = |format, machine: &Survey| writes(format) && machine.host.is_empty();
+        // Each node needs the fsck. One that lacks it must not hold up a later change, though.
+        let needs_ext4 = |machine: &Survey| machine.config.is_empty() || formats(Format::Service, machine);
+        let tools: [(&str, &str, Needs<'_>); _] = [
+            ("sfdisk", "fdisk", &|machine| formats(Format::Partitions, machine)),
+            ("lvm", "lvm2", &|_| system::uses_lvm(self.cluster)),
+            ("mkfs.ext4", "e2fsprogs", &|machine| service.is_some() && !is_xfs && needs_ext4(machine)),
+            ("mkfs.xfs", "xfsprogs", &|_| *is_xfs),
+            ("mkfs.gfs2", "gfs2-utils", &|_| gfs2.is_some()),
+        ];
+        for (program, package, is_needed) in tools {
+            let needs = |machine: &Survey| machine.all("lacks").contains(&program) && is_needed(machine);
             let install = |machine: &Survey| system::install(machine, package);
             if let Some(names) = names(self.machines, &|machine| needs(machine) && install(machine).is_none()) {
                 plan.refuse(format!("{program} is missing on {names}, as are apt, dnf and zypper. Install it."));

@@ -353,13 +353,16 @@ fn write_service(given: &str, choices: &Choices, source: &mut Source) {
         "\n# It runs on one node at a time. Add its unit as the last resource.\n[[service]]\nname = \"{service}\"\n\
          # Add every [[data]] disk that it comes to use.\ndisks = [{device:?}]\n"
     );
+    // The mount gets no type, since a file system that is on the disk already is kept, whatever it is.
+    if choices.is_xfs {
+        source.set_note("file system", "xfs");
+    }
     if let Some(group) = &choices.group {
         source.set_note("group", group);
         source.0 += &resource("lvm", format!("group = {group:?}"));
         device = format!("/dev/{group}/data");
     }
-    let kind = if choices.is_xfs { "type = \"xfs\"\n" } else { "" };
-    let keys = format!("device = {device:?}\ndirectory = {directory:?}\n{kind}options = \"nosuid,nodev\"");
+    let keys = format!("device = {device:?}\ndirectory = {directory:?}\noptions = \"nosuid,nodev\"");
     source.0 += &resource("mount", keys);
     if let Some(address) = &choices.address {
         source.0 += &resource("address", format!("address = {address:?}"));
