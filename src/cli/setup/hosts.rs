@@ -104,11 +104,12 @@ impl Hosts {
     /// Warns of new units that are missing or running, and plans to disable those that a package has enabled.
     pub fn check_units(&self, cluster: &Cluster, plan: &mut Plan) {
         // A unit is disabled only when the cluster has taken it over, but a reboot may end the run.
-        let reboots = plan.steps.iter().position(|step| step.action == Action::Reboot);
-        let last_steps = plan.steps.split_off(reboots.unwrap_or(plan.steps.len()));
+        let at = plan.steps.iter().position(|step| step.action == Action::Reboot).unwrap_or(plan.steps.len());
+        let last_steps = plan.steps.split_off(at);
         for service in cluster.services.iter() {
             service.kinds().for_each(|kind| self.check_unit(cluster, &service, &kind, plan));
         }
+        plan.steps[at..].iter_mut().for_each(|step| step.is_routine = true);
         plan.steps.extend(last_steps);
     }
 
@@ -131,16 +132,13 @@ impl Hosts {
         let show = "systemctl show -p Id,LoadState,ActiveState,UnitFileState,FragmentPath";
         let script = format!("{show} -- {0}; systemctl cat -- {0}; true", quote(unit));
         let may_run = |node: &Node| service.nodes.is_empty() || service.nodes.contains(&node.id);
-        let (mut missing, mut running, mut enabled) = (Vec::new(), Vec::new(), Vec::new());
+        let [mut missing, mut running, mut enabled, mut to_disable] = [const { Vec::new() }; _];
         // Without an answer only a warning or a step is lost: the agent guards and probes the unit in any case.
         for (machine, state) in self.surveys.iter().zip(tasks::all(self.links.iter().map(|it| it.run(&script, 30)))) {
             let state = state.unwrap_or_default();
-            let has = |line: &str| state.lines().any(|own| own == line);
-            // `systemctl disable` would also delete the link by which an alias or an admin's own unit exists.
-            let is_packaged =
-                ["/usr", ""].iter().any(|usr| state.contains(&format!("FragmentPath={usr}/lib/systemd/")));
-            if has("UnitFileState=enabled") && is_packaged && has(&format!("Id={unit}")) {
-                enabled.push(machine.name());
+            let has = |line| state.lines().any(|own| own == line);
+            if has("UnitFileState=enabled") {
+                if disabling_is_harmless(unit, &state) { &mut to_disable } else { &mut enabled }.push(machine.name());
             }
             if machine.installed().is_some_and(|before| before.services.has(&|old| old == kind)) {
                 continue;
@@ -161,9 +159,16 @@ impl Hosts {
                 running.join(", ")
             ));
         }
+        if !enabled.is_empty() {
+            plan.warn(format!(
+                "{unit} is enabled on {}, and an upgrade of its package may fail on a standby. Disable it there, unless \
+                 that removes a link, an alias or a socket that you need.",
+                enabled.join(", ")
+            ));
+        }
         // An upgrade of its package starts an enabled unit. On a standby that fails, and with it the upgrade.
         plan.on_each(&self.surveys, &format!("Disable {unit}, which the cluster starts"), Action::Run, &|machine| {
-            enabled.contains(&machine.name()).then(|| format!("systemctl disable -- {}", quote(unit)))
+            to_disable.contains(&machine.name()).then(|| format!("systemctl disable -- {}", quote(unit)))
         });
     }
 
@@ -210,6 +215,14 @@ impl Hosts {
         }
         Ok(surveys)
     }
+}
+
+/// `systemctl disable` also deletes aliases and the link to a unit in another directory, and disables the units of
+/// `Also=`. `shown` has the unit's properties and its text.
+fn disabling_is_harmless(unit: &str, shown: &str) -> bool {
+    let has = |beginning: &str| shown.lines().any(|line| line.starts_with(beginning));
+    let is_packaged = has("FragmentPath=/usr/lib/systemd/") || has("FragmentPath=/lib/systemd/");
+    is_packaged && shown.lines().any(|line| line.strip_prefix("Id=") == Some(unit)) && !has("Alias=") && !has("Also=")
 }
 
 fn cannot_survey(host: &str, why: &str) -> String {

@@ -165,8 +165,8 @@ fn new_units_that_are_missing_or_in_use_are_named_before_any_change() {
     }
     let resource = "[[service.resource]]\nkind = \"unit\"\nunit = \"a.service\"";
     machines.run("n1", &format!("echo '{resource}' >>/etc/quorate/cluster.toml"));
-    let disable = r#""machines":["n3"],"routine":false,"command":"systemctl disable -- a.service""#;
-    let texts = ["There is no unit a.service on n2.", "a.service is running on n1.", disable];
+    let disable = r#""machines":["n3"],"routine":true,"command":"systemctl disable -- a.service""#;
+    let texts = ["There is no unit a.service on n2.", "a.service is running on n1.", "enabled on n1, n2,", disable];
     machines.expect("setup --start later --dry-run", 0, &texts);
     machines.run("n1", "echo AssertPathExists=/run/quorate/own/a.service >>/etc/unit");
     assert!(!machines.expect("setup --start later --yes", 0, &[]).contains("a.service is running"));
@@ -174,6 +174,10 @@ fn new_units_that_are_missing_or_in_use_are_named_before_any_change() {
     machines.run("n1", "echo ActiveState=active >/etc/unit");
     let plan = machines.expect("setup --start reboot --dry-run", 0, &[disable]);
     assert!(!plan.contains("a.service is running") && plan.find("Disable") < plan.find("Reboot"), "{plan}");
+    for line in ["Alias=b.service", "Also=a.socket"] {
+        machines.run("n3", &format!("sed -i /^Al/d /etc/unit; echo {line} >>/etc/unit"));
+        assert!(!machines.expect("setup --start later --dry-run", 0, &["enabled on n2, n3,"]).contains("Disable a."));
+    }
 }
 
 #[test]
