@@ -161,8 +161,8 @@ impl Hosts {
         }
         if !enabled.is_empty() {
             plan.warn(format!(
-                "{unit} is enabled on {}, and an upgrade of its package may fail on a standby. Disable it there, unless \
-                 that removes a link, an alias or a socket that you need.",
+                "{unit} is enabled on {}, and an upgrade of its package may fail on a standby. Disable it there, \
+                 unless that removes a link, an alias or a socket that you need.",
                 enabled.join(", ")
             ));
         }
