@@ -121,6 +121,16 @@ impl Qdisk {
         image.header
     }
 
+    /// True if the header is damaged, and so many slots name another disk that at most half are valid.
+    pub fn has_lost_its_identity(&self) -> bool {
+        let mut image = empty_image();
+        decode_image(&mut image, &self.own, self.unit, &self.expect);
+        let valid = image.slots.iter().filter_map(SlotRead::valid).count();
+        let is_signed = |node: &NodeId| self.slot(node.index()).valid().is_some();
+        let nodes = || self.expect.nodes.iter();
+        image.header_damaged && nodes().filter(is_signed).count() > valid && 2 * valid <= nodes().count()
+    }
+
     /// The number of bytes that a node reads: from the header to the last record of the last node.
     pub fn bytes(&self) -> usize {
         self.own.len()

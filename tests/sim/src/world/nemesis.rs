@@ -2,7 +2,7 @@
 
 use quorate::base::{NodeSet, PrKey};
 use quorate::cluster::status::{DiskRole, Waiting};
-use quorate::disk::SlotRead;
+use quorate::disk::{HeaderFault, SlotRead};
 use quorate::scsi::target::{Attention, Personality};
 
 use super::machine::{Input, Power};
@@ -289,6 +289,13 @@ impl World {
         }
     }
 
+    /// Every node says that the disk is no quorum disk, and by docs/reference/limits.md it has to be formatted again.
+    fn qdisk_is_rightly_refused(&self) -> bool {
+        let fault = |node| self.status_of(node_id(node))?.qdisk?.fault;
+        let all_refuse = (0..self.machines.len()).all(|node| fault(node) == Some(HeaderFault::NotAQdisk));
+        all_refuse && self.qdisk.has_lost_its_identity()
+    }
+
     /// Clears all faults: every path and link works, and all machines are switched on.
     pub fn heal(&mut self) {
         self.log(|| "*** all faults are healed".to_string());
@@ -306,7 +313,7 @@ impl World {
         self.qdisk_slow = false;
         self.redirect_qdisk_paths(None, false);
         self.qdisk.paths.iter_mut().for_each(|path| *path = Default::default());
-        if self.options.qdisk && self.qdisk.header().is_err() {
+        if self.options.qdisk && (self.qdisk.header().is_err() || self.qdisk_is_rightly_refused()) {
             self.mend(Mend::FormatQdisk);
         }
         self.operator_adopts();
