@@ -69,7 +69,10 @@ impl Node {
                 self.vm.wait_console(AGENT_AWAKE, deadline)?;
                 self.report("status", deadline).map(drop)
             }
-            Guest::Toolbox | Guest::System => self.vm.wait_console(toolbox::READY, deadline).map(drop),
+            // The end of the line would otherwise count as the beginning of the first reply.
+            Guest::Toolbox | Guest::System => {
+                self.vm.wait_console(&format!("{}\r\n", toolbox::READY), deadline).map(drop)
+            }
         }
     }
 
