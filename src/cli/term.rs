@@ -96,6 +96,7 @@ pub fn prompt(question: &str) -> String {
 }
 
 /// A bounded wait that reports every few seconds what it waits for.
+#[derive(Clone)]
 pub struct Wait<'a> {
     tool: &'a str,
     until: Option<Instant>,

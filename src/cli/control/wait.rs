@@ -30,7 +30,7 @@ pub struct WaitCommand {
     /// as --active, then until this service runs, unless it is stopped or frozen; exit code 1 if no member can run it
     #[argh(option)]
     pub service: Option<String>,
-    /// seconds to wait for the cluster, and again for the disks and for the service (default: for ever)
+    /// seconds to wait in all (default: for ever)
     #[argh(option)]
     pub timeout: Option<u64>,
     /// seconds between reports of what the cluster waits for (default: one report)
@@ -44,10 +44,11 @@ pub struct WaitCommand {
 impl WaitCommand {
     /// Waits.
     pub fn run(&self) -> Exit {
+        let wait = Wait::new("quorate wait", self.timeout.unwrap_or(u64::MAX));
         let goal = match (self.active || self.service.is_some(), self.quorate) {
             (true, _) => Goal::Active,
             (false, true) => Goal::Quorate,
-            (false, false) if self.disks => return self.await_disks(),
+            (false, false) if self.disks => return self.await_disks(wait),
             (false, false) => {
                 eprintln!("quorate wait: use --active, --quorate, --disks or --service");
                 return Exit::Usage;
@@ -56,20 +57,18 @@ impl WaitCommand {
         let progress_every = self.progress.map(Duration::from_secs);
         let exit = match wait_with_progress(self.socket.as_deref(), goal, self.timeout, progress_every, "quorate wait")
         {
-            Exit::Ok if self.disks => self.await_disks(),
+            Exit::Ok if self.disks => self.await_disks(wait.clone()),
             exit => exit,
         };
-        self.service.as_ref().filter(|_| exit == Exit::Ok).map_or(exit, |name| self.await_service(name))
+        self.service.as_ref().filter(|_| exit == Exit::Ok).map_or(exit, |name| self.await_service(name, wait))
     }
 
-    fn await_service(&self, name: &str) -> Exit {
-        let mut wait = Wait::new("quorate wait", self.timeout.unwrap_or(u64::MAX));
+    fn await_service(&self, name: &str, mut wait: Wait<'_>) -> Exit {
         let reply = wait.until_done(Client::new(self.socket.as_deref()), || SocketQuery::Settled(name));
         finish("quorate wait", reply.map(|reply: Reply| print_text(reply.text.trim_end())).map(|()| Exit::Ok))
     }
 
-    fn await_disks(&self) -> Exit {
-        let wait = Wait::new("quorate wait", self.timeout.unwrap_or(u64::MAX));
+    fn await_disks(&self, wait: Wait<'_>) -> Exit {
         finish("quorate wait", await_disks(Client::new(self.socket.as_deref()), wait).map(|()| Exit::Ok))
     }
 }
