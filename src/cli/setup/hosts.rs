@@ -103,7 +103,7 @@ impl Hosts {
 
     /// Warns of new units that are missing or running, and plans to disable those that a package has enabled.
     pub fn check_units(&self, cluster: &Cluster, plan: &mut Plan) {
-        // A unit is disabled only when the cluster has taken it over, but a reboot may end the run.
+        // A run that fails must leave the units enabled, so these steps come last. Only a reboot follows them.
         let at = plan.steps.iter().position(|step| step.action == Action::Reboot).unwrap_or(plan.steps.len());
         let last_steps = plan.steps.split_off(at);
         for service in cluster.services.iter() {
@@ -117,8 +117,7 @@ impl Hosts {
     pub fn check_hooks(&self, cluster: &Cluster, plan: &mut Plan) {
         for program in cluster.hooks.iter().filter_map(|hook| hook.command.split('\0').next()) {
             let script = format!("[ -f {0} ] && [ -x {0} ] || echo missing", quote(program));
-            let answers = tasks::all(self.links.iter().map(|link| link.run(&script, 30)));
-            let lacking = self.surveys.iter().zip(answers).filter(|(_, said)| said.as_deref() == Ok("missing\n"));
+            let lacking = self.inspect(program, &script, plan).into_iter().filter(|(_, said)| said == "missing\n");
             let names: Vec<&str> = lacking.map(|(machine, _)| machine.name()).collect();
             if !names.is_empty() {
                 let names = names.join(", ");
@@ -133,9 +132,7 @@ impl Hosts {
         let script = format!("{show} -- {0}; systemctl cat -- {0}; true", quote(unit));
         let may_run = |node: &Node| service.nodes.is_empty() || service.nodes.contains(&node.id);
         let [mut missing, mut running, mut enabled, mut to_disable] = [const { Vec::new() }; _];
-        // Without an answer only a warning or a step is lost: the agent guards and probes the unit in any case.
-        for (machine, state) in self.surveys.iter().zip(tasks::all(self.links.iter().map(|it| it.run(&script, 30)))) {
-            let state = state.unwrap_or_default();
+        for (machine, state) in self.inspect(unit, &script, plan) {
             let has = |line| state.lines().any(|own| own == line);
             if has("UnitFileState=enabled") {
                 if disabling_is_harmless(unit, &state) { &mut to_disable } else { &mut enabled }.push(machine.name());
@@ -170,6 +167,22 @@ impl Hosts {
         plan.on_each(&self.surveys, &format!("Disable {unit}, which the cluster starts"), Action::Run, &|machine| {
             to_disable.contains(&machine.name()).then(|| format!("systemctl disable -- {}", quote(unit)))
         });
+    }
+
+    /// The output of a script on each machine that answers. The others get only a warning, since the agent guards its
+    /// units and reports a hook that fails in any case.
+    fn inspect(&self, subject: &str, script: &str, plan: &mut Plan) -> Vec<(&Survey, String)> {
+        let mut answers = Vec::new();
+        for (machine, answer) in self.surveys.iter().zip(tasks::all(self.links.iter().map(|it| it.run(script, 30)))) {
+            match answer {
+                Ok(answer) => answers.push((machine, answer)),
+                Err(why) => {
+                    let name = machine.name();
+                    plan.warn(format!("Cannot check {subject} on {name} ({why}). Run `quorate setup` again later."));
+                }
+            }
+        }
+        answers
     }
 
     /// Returns why machines could not be added.

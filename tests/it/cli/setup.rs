@@ -178,6 +178,8 @@ fn new_units_that_are_missing_or_in_use_are_named_before_any_change() {
         machines.run("n3", &format!("sed -i /^Al/d /etc/unit; echo {line} >>/etc/unit"));
         assert!(!machines.expect("setup --start later --dry-run", 0, &["enabled on n2, n3,"]).contains("Disable a."));
     }
+    machines.run("n3", r"printf '#!/bin/sh\ncase $* in *a.service) kill $PPID; esac\n' >${PATH%%:*}/systemctl");
+    machines.expect("setup --start later --dry-run", 0, &["Cannot check a.service on"]);
 }
 
 #[test]
