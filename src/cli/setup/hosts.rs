@@ -103,7 +103,7 @@ impl Hosts {
 
     /// Warns of new units that are missing or running, and plans to disable those that a package has enabled.
     pub fn check_units(&self, cluster: &Cluster, plan: &mut Plan) {
-        // A run that fails must leave the units enabled, so these steps come last. Only a reboot follows them.
+        // A run that fails early leaves the units enabled. These steps precede any reboot, since that may end the run.
         let at = plan.steps.iter().position(|step| step.action == Action::Reboot).unwrap_or(plan.steps.len());
         let last_steps = plan.steps.split_off(at);
         for service in cluster.services.iter() {
