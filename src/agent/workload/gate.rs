@@ -96,7 +96,9 @@ fn take_back(markers: &Path, name: &str) -> Result<Option<Claim>, StaleBoot> {
     let sectors = |diskstats: &Path| claim::sectors_changed(diskstats, &device);
     match (sectors(&markers.join(COUNTERS)), sectors(claim::DISKSTATS.as_ref())) {
         (Ok(before), Ok(now)) if before == now => Ok(Some(claim)),
-        (Ok(_), Ok(_)) => Err(StaleBoot::Left(format!("something has written to the data disk {name} since"))),
+        (Ok(_), Ok(_)) => {
+            Err(StaleBoot::Left(format!("something has written to the data disk {name} since, or attached it again")))
+        }
         (Err(why), _) | (_, Err(why)) => Err(StaleBoot::Left(format!("the write counters of {name} are lost: {why}"))),
     }
 }
