@@ -40,6 +40,10 @@ for session in /sys/class/iscsi_session/*; do
 		fact "manual-login ${disk##*/} $target"
 	done
 done
+# Debian's unit logs out when it is stopped or restarted, and RHEL's does not.
+for disk in /sys/class/iscsi_session/*/device/target*/*/block/*; do
+	[ -e "$disk" ] && systemctl -q is-enabled open-iscsi && fact "open-iscsi ${disk##*/}"
+done
 [ -z "$(ls /sys/class/iscsi_session)" ] ||
 	sed -n 's/^InitiatorName=/initiator /p' /etc/iscsi/initiatorname.iscsi
 grep -qvx pcie /sys/class/nvme/*/transport &&
@@ -102,7 +106,7 @@ fi
 
 lvm vgchange --help | awk '/setautoactivation/ { new = 1 } END { if (NR && !new) print "old-lvm" }'
 
-for setting in late-start no-watchdog; do
+for setting in late-start no-watchdog keep-iscsi; do
 	[ ! -e /etc/quorate/$setting ] || fact "setting $setting"
 done
 if [ -e /sys/fs/selinux/enforce ]; then

@@ -317,7 +317,7 @@ impl Planner<'_> {
     }
 
     fn initramfs(&self, machine: &Survey) -> Option<String> {
-        let mut command = system::settings(machine);
+        let mut command = system::settings(machine, self.cluster);
         if machine.config.is_empty() {
             for module in machine.all("watchdog").into_iter().filter(|_| !system::leaves_watchdog(machine)) {
                 command += &append(&format!("{module} # watchdog"), "/etc/quorate/modules");

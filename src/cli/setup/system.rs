@@ -44,9 +44,19 @@ pub(super) fn leaves_watchdog(machine: &Survey) -> bool {
     (machine.has("runs corosync") && machine.config.is_empty()) || machine.has("setting no-watchdog")
 }
 
-/// The commands that record these two choices, unless the machine has them.
-pub(super) fn settings(machine: &Survey) -> String {
-    let chosen = [("late-start", starts_late(machine)), ("no-watchdog", leaves_watchdog(machine))];
+/// Whether a stop of open-iscsi.service would log out of a data disk, and so has to be refused.
+fn keeps_iscsi(machine: &Survey, cluster: &Cluster) -> bool {
+    let mut disks = cluster.data.iter().flat_map(|data| machine.matches(&data.device));
+    disks.any(|disk| machine.all("open-iscsi").contains(&disk))
+}
+
+/// The commands that record these three choices, unless the machine has them.
+pub(super) fn settings(machine: &Survey, cluster: &Cluster) -> String {
+    let chosen = [
+        ("late-start", starts_late(machine)),
+        ("no-watchdog", leaves_watchdog(machine)),
+        ("keep-iscsi", keeps_iscsi(machine, cluster)),
+    ];
     let due = chosen.into_iter().filter(|(name, is_chosen)| *is_chosen && !machine.all("setting").contains(name));
     due.map(|(name, _)| format!("touch /etc/quorate/{name}\n")).collect()
 }

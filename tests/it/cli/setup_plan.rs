@@ -154,7 +154,7 @@ fn files_and_commands_are_as_recorded() {
         (
             "23 -quorate; * +lacks mkfs.gfs2; * +router 10.0.0.254; * +hypervisor microsoft; \
              1 +address 10.7.0.1/24 san 52:54:00:00:07:01 static; 2 +address 10.7.0.2/24 san 52:54:00:00:07:02 static; \
-             3 +address 10.7.0.3/24 san 52:54:00:00:07:03 static",
+             3 +address 10.7.0.3/24 san 52:54:00:00:07:03 static; 2 +open-iscsi sdb; 3 +open-iscsi sda",
             "",
         ),
         (
