@@ -2,6 +2,7 @@
 //! /etc/fstab waits for the gate, and a service waits for the GFS2.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -116,8 +117,8 @@ fn agent(story: &Story, watch: &Watch<'_>, id: u8) -> Result<()> {
     let opened: Vec<&str> = opened.into_iter().filter(|to| to.starts_with('/')).collect();
     story.saw(format_args!("one agent, process {}; open files: {}", found[0], opened.join(" ")));
     // Device nodes and kernel pseudo-files are the same under every root, and /run is moved to the new one.
-    let of_a_root =
-        |to: &&&str| **to != "/" && !["/dev/", "/proc/", "/sys/", "/run/"].iter().any(|kept| to.starts_with(kept));
+    let is_kept = |to: &Path| ["/dev", "/proc", "/sys", "/run"].iter().any(|kept| to.starts_with(kept));
+    let of_a_root = |to: &&&str| **to != "/" && !is_kept(to.as_ref());
     let other: Vec<&&str> = opened.iter().filter(of_a_root).collect();
     ensure!(other.is_empty(), "the agent still uses {other:?}");
     Ok(())
