@@ -323,6 +323,9 @@ impl Planner<'_> {
                 command += &append(&format!("{module} # watchdog"), "/etc/quorate/modules");
             }
             command += "systemctl enable quorate.service\n";
+        } else if !command.is_empty() {
+            // The generator reads the settings. On a new node `enable` runs it.
+            command += "systemctl daemon-reload\n";
         }
         if machine.installed().as_deref() != Some(self.cluster) {
             command += &format!("quorate config compile {SOURCE} -o /etc/quorate/config\n");
