@@ -83,6 +83,23 @@ fn the_exit_code_comes_from_the_answer() {
     assert_eq!(server.join().unwrap(), "qdisk\n");
 }
 
+/// The cluster is active only when the time is over. A new timeout for the second wait would reach the last answer.
+#[test]
+fn the_timeout_of_wait_covers_the_cluster_and_the_service() {
+    let (name, listener) = listen("late");
+    std::thread::spawn(move || {
+        for (delay_s, answer) in [(1, DONE), (0, WAITING), (0, DONE)] {
+            let (mut stream, _) = listener.accept().unwrap();
+            BufReader::new(&stream).read_line(&mut String::new()).unwrap();
+            std::thread::sleep(std::time::Duration::from_secs(delay_s));
+            stream.write_all(&[answer, b"\0"].concat()).unwrap();
+        }
+    });
+    let (code, _, error) = quorate(&["wait", "--service", "web", "--timeout", "1", "--socket", &name]);
+    std::fs::remove_file(name).unwrap();
+    assert_eq!((code, error.trim_end()), (Some(7), "quorate wait: timed out: not yet"));
+}
+
 /// The differences, and when they take effect, are shown before the confirmation.
 #[test]
 fn config_apply_shows_differences_before_it_asks() {
