@@ -340,7 +340,7 @@ fn settle(
                 since = Instant::now();
             }
             Err(why) => {
-                let lasts = overdue || matches!(why, Obstacle::Taken(_));
+                let lasts = why.is_lasting(since.elapsed());
                 if logged.as_ref().is_none_or(|(at, last)| *last != why || at.elapsed() >= OBSTACLE_LOG) {
                     log::log!(if lasts { log::Level::Error } else { log::Level::Info }, "{why}");
                     starting.iter().for_each(|starting| starting.report(&why));

@@ -41,6 +41,13 @@ pub enum Obstacle {
     Taken(String),
 }
 
+impl Obstacle {
+    /// Whether this is an error after such a wait. In a healthy boot an address may come as late as its link.
+    pub fn is_lasting(&self, waited: Duration) -> bool {
+        waited >= LINK_WAIT || matches!(self, Obstacle::Taken(_))
+    }
+}
+
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
