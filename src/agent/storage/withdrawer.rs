@@ -127,16 +127,64 @@ mod tests {
     use std::fs::{self, File};
     use std::os::unix::fs::{OpenOptionsExt, symlink};
     use std::path::Path;
+    use std::task::Waker;
+    use std::time::{Duration, Instant};
 
     use super::*;
     use crate::drv::disk::claim::tests::{claim_soon, loop_device};
+
+    fn mount(device: &Path) -> std::io::Result<File> {
+        File::options().read(true).custom_flags(libc::O_EXCL).open(device)
+    }
+
+    fn request(version: u32, disks: &[usize]) -> Request {
+        Request { config: ConfigStamp { version, digest: 0 }, disks: disks.iter().copied().collect() }
+    }
+
+    /// Starts an attempt to withdraw these disks, which all have this name, and waits for its end.
+    fn attempt(withdrawer: &mut Withdrawer, now_ms: u64, wanted: Request, name: &Path) {
+        withdrawer.turn(now_ms, wanted, |index| Disk { index, name: name.display().to_string(), wwid: None }, &[]);
+        let until = Instant::now() + Duration::from_secs(10);
+        while !withdrawer.poll(&mut Context::from_waker(Waker::noop())) {
+            assert!(Instant::now() < until, "no attempt has ended");
+            std::thread::yield_now();
+        }
+    }
+
+    /// The indices that count as withdrawn after a turn. No attempt may begin in it.
+    fn withdrawn(withdrawer: &mut Withdrawer, now_ms: u64, wanted: Request) -> Vec<usize> {
+        withdrawer.turn(now_ms, wanted, |_| panic!("no attempt is due"), &[]);
+        withdrawer.withdrawn().iter().collect()
+    }
+
+    #[test]
+    fn a_withdrawal_counts_only_for_its_disk_in_its_configuration() {
+        let (mut withdrawer, absent) = (Withdrawer::new(false), Path::new("/dev/absent"));
+        attempt(&mut withdrawer, 0, request(1, &[0, 1]), absent);
+        assert_eq!(withdrawn(&mut withdrawer, 0, request(1, &[0, 1])), [0, 1]);
+        attempt(&mut withdrawer, 0, request(1, &[1]), absent);
+        assert_eq!(withdrawer.withdrawn(), request(1, &[1]).disks);
+        // This turn also collects a result for the first configuration.
+        attempt(&mut withdrawer, 0, request(2, &[1]), absent);
+        assert_eq!(withdrawer.withdrawn(), DiskSet::EMPTY);
+    }
+
+    /// Needs root for its loop device.
+    #[test]
+    fn a_disk_in_use_is_tried_again_each_second() {
+        let (mut withdrawer, wanted, (device, _open)) = (Withdrawer::new(false), request(1, &[0]), loop_device("used"));
+        let _mounted = mount(&device).unwrap();
+        attempt(&mut withdrawer, 5_000, wanted, &device);
+        assert_eq!(withdrawn(&mut withdrawer, 5_999, wanted), [0; 0]);
+        attempt(&mut withdrawer, 6_000, wanted, Path::new("/dev/absent"));
+        assert_eq!(withdrawn(&mut withdrawer, 6_000, wanted), [0]);
+    }
 
     /// Needs root for its loop devices.
     #[test]
     fn a_withdrawal_takes_over_an_inherited_claim_and_follows_the_name() {
         let [(first, _first), (second, _second)] = ["withdraw-1", "withdraw-2"].map(loop_device);
         let name = std::env::temp_dir().join(format!("quorate-withdrawn-{}", std::process::id()));
-        let mount = |device: &Path| File::options().read(true).custom_flags(libc::O_EXCL).open(device);
         let (mut claims, inherited) = (Vec::new(), Arc::new(claim_soon(&first)));
         let disks = vec![Disk { index: 0, name: name.display().to_string(), wwid: None }];
         let job = Job { request: Request::default(), disks, inherited: vec![Arc::downgrade(&inherited)] };
@@ -151,5 +199,40 @@ mod tests {
         assert!(is_withdrawn(&first) && mount(&first).is_err());
         let _mounted = mount(&second).unwrap();
         assert!(!is_withdrawn(&second), "the disk has come back as another device");
+    }
+
+    /// True in a second process that runs this test with an empty /sys/block of its own, for fakes. Needs root.
+    fn has_own_sys_block() -> bool {
+        if std::env::var_os("QUORATE_TEST_INSIDE").is_some() {
+            return true;
+        }
+        let script = r#"mount -t tmpfs none /sys/block && QUORATE_TEST_INSIDE=1 exec "$0" --exact "$1""#;
+        let mut command = std::process::Command::new("unshare");
+        command.args(["--mount", "sh", "-c", script]).arg(std::env::current_exe().unwrap());
+        let output = command.args(std::thread::current().name()).output().unwrap();
+        assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "{output:?}");
+        false
+    }
+
+    #[test]
+    fn only_a_disk_that_is_given_up_is_deleted_and_a_map_without_paths_is_still_in_use() {
+        if !has_own_sys_block() {
+            return;
+        }
+        let (device, _open) = loop_device("map");
+        let (_mounted, path) = (mount(&device).unwrap(), Path::new("/sys/block/fake/device"));
+        let map = Path::new("/sys/block").join(device.file_name().unwrap()).join("dm");
+        [&path.join("scsi_disk"), &map].iter().for_each(|dir| fs::create_dir_all(dir).unwrap());
+        fs::write(path.join("wwid"), "naa.61").unwrap();
+        fs::write(map.join("uuid"), "mpath-360").unwrap();
+        let is_withdrawn = |name: &str, wwid: &str, cuts_off| {
+            let disks = vec![Disk { index: 0, name: name.into(), wwid: wwid.try_into().ok() }];
+            let job = Job { request: Request::default(), disks, inherited: Vec::new() };
+            withdraw(&job, cuts_off, &mut Vec::new())[0].1.is_ok()
+        };
+        assert!(!is_withdrawn("/dev/absent", "wwid:naa.60", false));
+        assert!(!is_withdrawn(device.to_str().unwrap(), "wwid:naa.61", false), "the name leads to another disk now");
+        assert!(is_withdrawn("/dev/absent", "wwid:naa.61", false) && !path.join("delete").exists());
+        assert!(is_withdrawn("/dev/absent", "wwid:naa.61", true) && path.join("delete").exists());
     }
 }

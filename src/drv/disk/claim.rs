@@ -82,21 +82,30 @@ fn is_mapped_partition(dir: &Path) -> bool {
     attribute(dir, "dm/uuid").is_some_and(|uuid| uuid.starts_with("part"))
 }
 
+/// If this directory of sysfs is a partition, the directories of all partitions of its disk.
+fn siblings(dir: &Path) -> Vec<PathBuf> {
+    let _turn = lock_listing();
+    match dir.parent().filter(|_| dir.join("partition").exists()) {
+        Some(disk) => entries(disk).filter(|entry| entry.join("partition").exists()).collect(),
+        None if is_mapped_partition(dir) => {
+            let maps: Vec<PathBuf> = entries(&dir.join("slaves")).collect();
+            maps.iter().flat_map(|map| entries(&map.join("holders"))).collect()
+        }
+        None => Vec::new(),
+    }
+}
+
+/// The name of a holder that uses a disk, such as a logical volume or a RAID.
+fn user_among(holders: &[PathBuf]) -> Option<String> {
+    let holder = holders.iter().find(|holder| !is_mapped_partition(holder))?;
+    Some(attribute(holder, "dm/name").unwrap_or_else(|| node(holder).display().to_string()))
+}
+
 /// The device, and if it is a partition, the others of its disk except for a quorum disk. A fence covers the whole LUN,
 /// so they may all be in use.
 fn with_siblings(device: &Path) -> io::Result<Vec<PathBuf>> {
     let dir = in_sysfs(device)?;
-    let mut others: Vec<PathBuf> = {
-        let _turn = lock_listing();
-        match dir.parent().filter(|_| dir.join("partition").exists()) {
-            Some(disk) => entries(disk).filter(|entry| entry.join("partition").exists()).collect(),
-            None if is_mapped_partition(&dir) => {
-                let maps: Vec<PathBuf> = entries(&dir.join("slaves")).collect();
-                maps.iter().flat_map(|map| entries(&map.join("holders"))).collect()
-            }
-            None => Vec::new(),
-        }
-    };
+    let mut others = siblings(&dir);
     let is_qdisk = |other: &Path| {
         let (mut file, mut magic) = (File::open(node(other))?, [0; MAGIC.len()]);
         sys::drop_block_cache(file.as_fd())?;
@@ -124,8 +133,7 @@ fn claim_part(device: &Path) -> Result<Vec<File>, String> {
         let holders: Vec<PathBuf> = entries(&dir.join("holders")).collect();
         (holders, entries(&dir).filter(|entry| entry.join("partition").exists()).collect::<Vec<_>>())
     };
-    if let Some(holder) = holders.iter().find(|holder| !is_mapped_partition(holder)) {
-        let name = attribute(holder, "dm/name").unwrap_or_else(|| node(holder).display().to_string());
+    if let Some(name) = user_among(&holders) {
         return Err(format!("{name} is active on it"));
     }
     let mut files = Vec::new();
@@ -227,13 +235,14 @@ fn sectors_changed_on(diskstats: &Path, device: &Path) -> io::Result<u64> {
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use std::os::unix::fs::symlink;
     use std::process::Command;
 
     use super::*;
 
     /// A loop device, which the kernel detaches when the file is closed. Needs root.
     pub fn loop_device(test: &str) -> (PathBuf, File) {
-        let image = std::env::temp_dir().join(format!("quorate-{test}-{}", std::process::id()));
+        let image = std::env::temp_dir().join(format!("quorate-{test}-{}.img", std::process::id()));
         fs::write(&image, [0; 65536]).unwrap();
         let attached = loop_device_of(&image);
         fs::remove_file(image).unwrap();
@@ -241,12 +250,28 @@ pub(crate) mod tests {
     }
 
     fn loop_device_of(image: &Path) -> (PathBuf, File) {
-        let output = Command::new("losetup").args(["--find", "--show"]).arg(image).output().unwrap();
+        let output = Command::new("losetup").args(["--find", "--show", "--partscan"]).arg(image).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         let device = PathBuf::from(String::from_utf8(output.stdout).unwrap().trim());
         let open = File::open(&device).unwrap();
         assert!(Command::new("losetup").arg("--detach").arg(&device).status().unwrap().success());
         (device, open)
+    }
+
+    /// Gives a loop device three partitions of 32 sectors. The kernel need not know the format of the table.
+    fn partition(disk: &Path) -> [PathBuf; 3] {
+        let mut table = [0; 512];
+        for (entry, first_sector) in table[446..].chunks_mut(16).zip([32, 64, 96]) {
+            (entry[4], entry[8], entry[12]) = (0x83, first_sector, 32);
+        }
+        table[510..].copy_from_slice(&[0x55, 0xaa]);
+        fs::write(disk, table).unwrap();
+        assert!(Command::new("partx").arg("--update").arg(disk).status().unwrap().success());
+        [1, 2, 3].map(|number| format!("{}p{number}", disk.display()).into())
+    }
+
+    fn mount(device: &Path) -> io::Result<File> {
+        File::options().read(true).custom_flags(libc::O_EXCL).open(device)
     }
 
     /// A child of another test has a copy of each descriptor until it executes its program.
@@ -278,12 +303,11 @@ pub(crate) mod tests {
     #[test]
     fn a_claim_excludes_the_kernel_s_users_and_needs_the_end_of_all_writers() {
         let (device, _open) = loop_device("claim");
-        let mount = || File::options().read(true).custom_flags(libc::O_EXCL).open(&device);
-        let mounted = mount().unwrap();
+        let mounted = mount(&device).unwrap();
         assert!(claim(&device).unwrap_err().contains("it is mounted"));
         drop(mounted);
         let held = claim_soon(&device);
-        assert_eq!(mount().unwrap_err().raw_os_error(), Some(libc::EBUSY));
+        assert_eq!(mount(&device).unwrap_err().raw_os_error(), Some(libc::EBUSY));
         let numbers = [number_of(&device).unwrap()];
         assert_eq!(writer(&numbers), None);
         let _database = File::options().write(true).open(&device).unwrap();
@@ -302,7 +326,53 @@ pub(crate) mod tests {
         assert!(container.is_ok() && claim(&device).unwrap_err().contains("open for writing"));
         drop(container);
         let (upper, _open) = loop_device_of(&device);
-        assert_eq!(loop_device_on(&[number]), Some(upper));
+        assert_eq!([loop_device_on(&[number]), loop_device_on(&[])], [Some(upper), None]);
         assert!(claim(&device).is_err());
+    }
+
+    #[test]
+    fn a_partition_counts_with_all_of_its_disk_but_the_quorum_disk() {
+        let (disk, _open) = loop_device("partitions");
+        let [data, other, qdisk] = partition(&disk);
+        let _agent = File::options().write(true).open(&qdisk).unwrap();
+        fs::write(&qdisk, MAGIC).unwrap();
+        assert_eq!(with_siblings(&data).unwrap(), [data.clone(), other.clone()]);
+        let held = claim_soon(&data);
+        assert!(held.is_on(&data) && mount(&other).is_err() && mount(&qdisk).is_ok());
+        let changed = || sectors_changed(DISKSTATS.as_ref(), &data).unwrap();
+        let before = changed();
+        fs::write(&other, "x").unwrap();
+        File::open(&other).unwrap().sync_all().unwrap();
+        assert!(changed() > before);
+    }
+
+    #[test]
+    fn a_writer_is_found_on_the_whole_disk_and_on_a_partition() {
+        for writes_whole in [true, false] {
+            let (disk, _open) = loop_device("whole");
+            let [part, ..] = partition(&disk);
+            let (written, claimed) = if writes_whole { (&disk, &part) } else { (&part, &disk) };
+            let _database = File::options().write(true).open(written).unwrap();
+            assert!(claim(claimed).unwrap_err().contains("open for writing"));
+        }
+    }
+
+    /// A fake of sysfs, with a multipath map that has two partitions, and a logical volume.
+    #[test]
+    fn a_partition_of_a_map_has_siblings_and_is_no_user() {
+        let block = std::env::temp_dir().join(format!("quorate-holders-{}", std::process::id()));
+        let (map, volume) = (block.join("dm-0"), block.join("dm-3"));
+        fs::create_dir_all(map.join("holders")).unwrap();
+        for (name, uuid) in [("dm-1", "part1-mpath-36"), ("dm-2", "part2-mpath-36"), ("dm-3", "LVM-x")] {
+            let dir = block.join(name);
+            ["dm", "slaves"].iter().for_each(|below| fs::create_dir_all(dir.join(below)).unwrap());
+            fs::write(dir.join("dm/uuid"), uuid).unwrap();
+            symlink(&map, dir.join("slaves/dm-0")).unwrap();
+        }
+        ["dm-1", "dm-2"].iter().for_each(|name| symlink(block.join(name), map.join("holders").join(name)).unwrap());
+        let parts = siblings(&block.join("dm-1"));
+        assert_eq!((parts.len(), siblings(&volume).len()), (2, 0));
+        assert_eq!((user_among(&parts), user_among(&[volume])), (None, Some("/dev/dm-3".into())));
+        fs::remove_dir_all(block).unwrap();
     }
 }
