@@ -25,6 +25,25 @@ fn run(command: &mut Command) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }
 
+fn marker() -> String {
+    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap();
+    format!("/run/quorate/gate-{}", boot.trim().replace('-', ""))
+}
+
+/// Starts an agent and writes the marker of the open gate for it, since this machine has no disk.
+fn start_with_open_gate(lab: &Lab, args: &[&str]) -> Agent {
+    let agent = Agent::start(&mut agent(lab, args));
+    wait_until("the agent answers", || run(lab.command().arg("stats")).0 == Some(0));
+    fs::write(marker(), "").unwrap();
+    agent
+}
+
+fn leave(lab: &Lab, mut agent: Agent, last_line: &str) {
+    assert_eq!(run(lab.command().args(["leave", "--now", "--yes"])).0, Some(0));
+    agent.wait_line(last_line);
+    assert_eq!(agent.wait_end(), Some(0));
+}
+
 #[test]
 fn a_second_agent_resets_the_machine_only_if_the_first_has_died() {
     if !inside(MACHINE) {
@@ -32,11 +51,7 @@ fn a_second_agent_resets_the_machine_only_if_the_first_has_died() {
     }
     let lab = Lab::new("second", 1, |_| {});
     let answers = || run(lab.command().arg("stats")).0 == Some(0);
-    let first = Agent::start(&mut agent(&lab, &[]));
-    wait_until("the first agent answers", answers);
-    // This machine has no disk, so the test writes the marker of the open gate.
-    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap().trim().replace('-', "");
-    fs::write(format!("/run/quorate/gate-{boot}"), "").unwrap();
+    let first = start_with_open_gate(&lab, &[]);
 
     for (args, code) in [
         (&[][..], 8),
@@ -71,19 +86,29 @@ fn an_agent_that_has_left_disarms_the_watchdog_and_has_a_successor_only_if_it_wa
     let lab = Lab::new("left", 1, |_| {});
     // A file is a fake watchdog that keeps what it was fed.
     fs::write("/run/watchdog", "").unwrap();
-    let mut first = Agent::start(&mut agent(&lab, &["--watchdog", "/run/watchdog"]));
+    let first = start_with_open_gate(&lab, &["--watchdog", "/run/watchdog"]);
     wait_until("the loop feeds the watchdog", || fs::read("/run/watchdog").unwrap().len() > 1);
-    assert_eq!(run(lab.command().args(["leave", "--now", "--yes"])).0, Some(0));
-    assert_eq!((first.wait_end(), fs::read("/run/watchdog").unwrap().pop()), (Some(0), Some(b'V')));
-    // This machine has no disk, which is a fault only behind an open gate.
-    let second = Agent::start(&mut agent(&lab, &[]));
-    wait_until("the second agent answers", || run(lab.command().arg("stats")).0 == Some(0));
-    drop(second);
-    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap().trim().replace('-', "");
-    fs::write(format!("/run/quorate/gate-{boot}"), "left\na disk has failed").unwrap();
+    leave(&lab, first, "the next agent can join again");
+    assert_eq!(fs::read("/run/watchdog").unwrap().pop(), Some(b'V'));
+    let second = start_with_open_gate(&lab, &[]);
+    // The second agent cannot save the counters of writes in place of a directory.
+    fs::remove_file("/run/quorate/diskstats").unwrap();
+    fs::create_dir("/run/quorate/diskstats").unwrap();
+    leave(&lab, second, "it can join again only after a reboot");
     let mut third = Agent::start(&mut agent(&lab, &[]));
-    third.wait_line("quorate agent: this node has left the cluster in this boot, and a disk has failed");
+    third.wait_line("this node has left the cluster in this boot, and the kernel's counters were not saved");
     assert_eq!(third.wait_end(), Some(85));
+}
+
+#[test]
+fn an_emulated_agent_does_not_clear_the_marker_of_its_machine() {
+    if !inside(MACHINE) {
+        return;
+    }
+    let lab = Lab::new("emulated", 1, |_| {});
+    let emulated = start_with_open_gate(&lab, &["--emulate", lab.dir.to_str().unwrap()]);
+    leave(&lab, emulated, "the next agent can join again");
+    assert_eq!(fs::read_to_string(marker()).unwrap(), "");
 }
 
 #[test]

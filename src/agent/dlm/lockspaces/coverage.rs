@@ -206,4 +206,20 @@ mod tests {
         cluster.fencing.watchdog = Some(WATCHDOG);
         assert!(Coverage::new(&cluster).devices.is_on_data_disks(DeviceNode::of("/dev/null").unwrap()));
     }
+
+    /// Needs root for its loop device.
+    #[test]
+    fn a_file_system_is_checked_again_when_its_disk_is_no_data_disk_any_more() {
+        let (path, _open) = crate::drv::disk::claim::tests::loop_device("coverage");
+        let device = DeviceNode::of(path.to_str().unwrap()).unwrap();
+        let mut coverage = Coverage::with("a", DataDisks(Some(vec![device.as_str().into()])));
+        let admitted = Verdict::Admitted { device, layout: coverage.devices.layout(device), fenced: true };
+        assert!(coverage.verdicts.push((LockspaceName::new("storage").unwrap(), 1, admitted)).is_ok());
+        let mut is_unfenced_with = |names| {
+            coverage.cover(names);
+            check_again(&coverage.devices, &mut coverage.verdicts[0].2).is_some()
+        };
+        assert!(!is_unfenced_with(vec![device.as_str().into()]));
+        assert!(is_unfenced_with(Vec::new()));
+    }
 }
