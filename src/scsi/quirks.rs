@@ -98,4 +98,14 @@ mod tests {
         };
         assert_eq!(execute(PrCommand::ReadKeys, &mut dead_path), Err(PrError::Transport));
     }
+
+    #[test]
+    fn an_answer_that_is_not_empty_takes_one_command() {
+        let (mut sent, keys) = (0, crate::scsi::reply::keys(&[0, 0, 0, 1, 0, 0, 0, 0]));
+        let mut target = |_| {
+            sent += 1;
+            keys.clone()
+        };
+        assert_eq!((execute(PrCommand::ReadKeys, &mut target), sent), (keys, 1));
+    }
 }

@@ -194,6 +194,7 @@ impl Disk {
         let mut outcome = Ok(PrReply::Good);
         match job {
             _ if let Some(error) = value(&ERRORS, &fault) => outcome = Err(error),
+            _ if fault == "reset" => (outcome, nexus.faults) = (Err(value(&ERRORS, "attention").unwrap()), Vec::new()),
             Job::Hold | Job::Offer => nexus.mapped = job == Job::Offer,
             Job::Send { command, .. } => match command {
                 PrCommand::Register { .. } => nexus.registered = true,
