@@ -236,6 +236,23 @@ fn every_disk_below_a_volume_must_be_a_data_disk() {
 }
 
 #[test]
+fn the_check_of_an_idle_mount_fails_when_the_disk_below_its_volume_is_removed() {
+    isolated(|| {
+        let ((mut rig, volume), below) = (formatted(""), Disk::new("/run/below"));
+        let in_sysfs = |commands: String| sh(&commands.replace("/dev", "/sys/block"));
+        pretend_mapped(&volume, "LVM-1");
+        in_sysfs(format!("ln -s {} {}/slaves", below.path, volume.path));
+        rig.task.data[0] = text(&below.path);
+        rig.expect(Start, Done);
+        rig.expect(Check, Done);
+        // The kernel keeps the link to a disk that it has removed.
+        in_sysfs(format!("cd {}/slaves; rm *; ln -s /dev/removed", volume.path));
+        rig.expect(Check, Failed(NoDevice));
+        rig.expect(Stop, Done);
+    });
+}
+
+#[test]
 fn the_protection_of_ext4_stops_a_second_mount() {
     isolated(|| {
         let (rig, _disk) = formatted("");
