@@ -173,11 +173,17 @@ mod tests {
         assert_eq!(compare(&missed, excused.iter()), faults);
     }
 
-    /// A pattern for a file that was renamed would select nothing, and nothing would be missed.
+    /// A pattern for a file or a function that was renamed would select nothing, and nothing would be missed.
     #[test]
-    fn the_plan_names_files_that_exist() {
+    fn the_plan_names_code_that_exists() {
         for pattern in read_plan().unwrap().group.iter().flat_map(|group| &group.only) {
-            assert!(paths::workspace().join("src").join(file_of(pattern)).is_file(), "{PLAN}: {pattern}");
+            let (file, names) = pattern.split_once(':').unwrap_or((pattern, ""));
+            let source = fs::read_to_string(paths::workspace().join("src").join(file)).unwrap();
+            let functions: Vec<&str> = source.split("fn ").filter_map(|rest| rest.split(['(', '<']).next()).collect();
+            let words = names.split(|c: char| !c.is_ascii_alphabetic() && c != '_');
+            for name in words.filter(|word| word.len() > 1 && word.starts_with(char::is_lowercase)) {
+                assert!(functions.iter().any(|function| function.contains(name)), "{PLAN}: {file} has no {name}");
+            }
         }
     }
 }
