@@ -101,7 +101,7 @@ fn an_agent_that_has_left_disarms_the_watchdog_and_has_a_successor_only_if_it_wa
 }
 
 #[test]
-fn an_emulated_agent_does_not_clear_the_marker_of_its_machine() {
+fn an_emulated_agent_writes_no_marker() {
     if !inside(MACHINE) {
         return;
     }
@@ -109,6 +109,9 @@ fn an_emulated_agent_does_not_clear_the_marker_of_its_machine() {
     let emulated = start_with_open_gate(&lab, &["--emulate", lab.dir.to_str().unwrap()]);
     leave(&lab, emulated, "the next agent can join again");
     assert_eq!(fs::read_to_string(marker()).unwrap(), "");
+    // Each emulated start has a boot id of its own, so its markers would pile up.
+    let files = fs::read_dir("/run/quorate").unwrap().map(|file| file.unwrap().path().display().to_string());
+    assert_eq!(files.filter(|file| file.contains("/gate-")).collect::<Vec<_>>(), [marker()]);
 }
 
 #[test]
