@@ -9,8 +9,8 @@ use serde::Deserialize;
 use super::results::{Count, Results, Start};
 use crate::{build, paths, process};
 
-/// The time after which a scenario is taken for hung. The longest ones take about half of it.
-const TIMEOUT: &str = "90m";
+/// The time after which a scenario is taken for hung. An hour of the long run takes about 70 minutes with its setup.
+const TIMEOUT: &str = "120m";
 
 /// A line of the log of libtest-mimic.
 #[derive(Deserialize)]
