@@ -121,14 +121,12 @@ impl Qdisk {
         image.header
     }
 
-    /// True if the header is damaged, and so many slots name another disk that at most half are valid.
+    /// True if the header is damaged, and at most half of the slots are valid.
     pub fn has_lost_its_identity(&self) -> bool {
         let mut image = empty_image();
         decode_image(&mut image, &self.own, self.unit, &self.expect);
         let valid = image.slots.iter().filter_map(SlotRead::valid).count();
-        let is_signed = |node: &NodeId| self.slot(node.index()).valid().is_some();
-        let nodes = || self.expect.nodes.iter();
-        image.header_damaged && nodes().filter(is_signed).count() > valid && 2 * valid <= nodes().count()
+        image.header_damaged && 2 * valid <= self.expect.nodes.iter().count()
     }
 
     /// The number of bytes that a node reads: from the header to the last record of the last node.

@@ -51,12 +51,14 @@ fn a_blank_disk_with_the_own_slot_is_not_the_quorum_disk() {
     assert!(report.violation.is_none(), "{report}");
 }
 
-/// The paths led back to an earlier quorum disk with a forged header, which then had slots of both disks.
+/// The header is forged in both. The first disk has slots of two disks; the second is new, and has one slot of three.
 #[test]
-fn a_disk_with_the_slots_of_two_is_formatted_again() {
-    let work = || run(Options::draw(50020305));
-    let report = std::thread::Builder::new().stack_size(64 << 20).spawn(work).unwrap().join().unwrap();
-    assert!(report.violation.is_none(), "{report}");
+fn a_disk_without_a_header_and_with_few_slots_is_formatted_again() {
+    for seed in [50020305, 60008304] {
+        let work = move || run(Options::draw(seed));
+        let report = std::thread::Builder::new().stack_size(64 << 20).spawn(work).unwrap().join().unwrap();
+        assert!(report.violation.is_none(), "{report}");
+    }
 }
 
 /// Each of these seeds revealed a bug in the core, in a world of two nodes whose disks change.

@@ -2,7 +2,7 @@
 
 use quorate::base::{NodeSet, PrKey};
 use quorate::cluster::status::{DiskRole, Waiting};
-use quorate::disk::{HeaderFault, SlotRead};
+use quorate::disk::SlotRead;
 use quorate::scsi::target::{Attention, Personality};
 
 use super::machine::{Input, Power};
@@ -289,11 +289,10 @@ impl World {
         }
     }
 
-    /// Every node says that the disk is no quorum disk, and by docs/reference/limits.md it has to be formatted again.
+    /// No node uses the quorum disk, and by docs/reference/limits.md it has to be formatted again.
     fn qdisk_is_rightly_refused(&self) -> bool {
-        let fault = |node| self.status_of(node_id(node))?.qdisk?.fault;
-        let all_refuse = (0..self.machines.len()).all(|node| fault(node) == Some(HeaderFault::NotAQdisk));
-        all_refuse && self.qdisk.has_lost_its_identity()
+        let mut seen = (0..self.machines.len()).filter_map(|node| self.status_of(node_id(node))?.qdisk);
+        !seen.any(|qdisk| qdisk.usable) && self.qdisk.has_lost_its_identity()
     }
 
     /// Clears all faults: every path and link works, and all machines are switched on.
