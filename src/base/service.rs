@@ -312,7 +312,7 @@ pub enum Record {
 pub struct ServiceReport {
     /// Its state.
     pub state: State,
-    /// A start or a stop is in flight.
+    /// A start or a stop is in flight. In the state `Unknown` it is the stop of an outdated service in its way.
     pub busy: bool,
     /// Why the node could not start it now. The owner reports this too, and keeps the service until it is moved.
     pub obstacle: Option<Obstacle>,

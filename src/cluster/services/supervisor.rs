@@ -128,9 +128,8 @@ impl Supervisor {
     /// resources were its own before, and no configuration may have one resource in two services.
     fn release_gains(&mut self, cx: &Context<'_>) {
         for index in 0..self.instances.len() {
-            let Instance { spec, gained, .. } = &self.instances[index];
-            let is_in_the_way = |old: &Instance| gained.iter().any(|at| old.spec.may_have(&spec.resources[at]));
-            let (has_gained, is_free) = (!gained.is_empty(), !self.outdated(cx).any(is_in_the_way));
+            let new = &self.instances[index];
+            let (has_gained, is_free) = (!new.gained.is_empty(), !self.outdated(cx).any(|old| has_gain_of(old, new)));
             if has_gained {
                 self.instances[index].inherit_taint(self.outdated_fault_ms);
             }
@@ -154,9 +153,26 @@ impl Supervisor {
             Some(old) if matches!(old.state(), State::Stuck | State::Running) => {
                 ServiceReport { record: Record::Untried, ..old.report(Some(Obstacle::OldConfig), cx.now_ms) }
             }
-            _ => ServiceReport { obstacle: Some(Obstacle::OldConfig), ..ServiceReport::default() },
+            _ => {
+                let busy = self.makes_way_for(spec.id, cx);
+                ServiceReport { busy, obstacle: Some(Obstacle::OldConfig), ..ServiceReport::default() }
+            }
         }
     }
+
+    /// Is one of the outdated services that this one waits for still being stopped? Others may be stuck beside it.
+    fn makes_way_for(&self, service: ServiceId, cx: &Context<'_>) -> bool {
+        let own = self.instances.iter().find(|instance| instance.spec.id == service);
+        // Without an instance it waits for room, which one of them has to make.
+        let is_awaited = |old: &Instance| old.spec.id == service || own.is_none_or(|new| has_gain_of(old, new));
+        let goes_on = |old: &Instance| old.busy_resource().is_some() || !is_frozen(old.spec.id, cx);
+        self.outdated(cx).any(|old| is_awaited(old) && old.state() != State::Stuck && goes_on(old))
+    }
+}
+
+/// May the outdated service have a resource that the other one has gained?
+fn has_gain_of(old: &Instance, new: &Instance) -> bool {
+    new.gained.iter().any(|at| old.spec.may_have(&new.spec.resources[at]))
 }
 
 fn is_outdated(instance: &Instance, cx: &Context<'_>) -> bool {

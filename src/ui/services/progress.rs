@@ -75,15 +75,20 @@ pub fn settled(name: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outc
     if !all_know(snapshot) {
         return print(Waiting, UNCONFIRMED);
     }
+    // What is stuck beside a stop that still runs need not be in this service's way.
+    if !row.nodes_with(|report| report.state == State::Unknown && report.busy).is_empty() {
+        return describe(Waiting, &row, None, out);
+    }
     if !row.outdated().is_empty() {
         let holds_old = |other: &Row<'_>| !other.outdated().intersection(other.holders()).is_empty();
         return match rows(snapshot).filter(holds_old).find(|other| other.has(Flags::FROZEN) || stays_stuck(other)) {
             Some(blocker) => describe(Failed, &blocker, None, out),
             None => {
                 let mut outdated = snapshot.agent.services.overview.iter().flat_map(|it| it.all_outdated());
-                let is_stuck =
-                    outdated.any(|(node, (_, state))| row.outdated().contains(node) && state == State::Stuck);
-                describe(if is_stuck { Failed } else { Waiting }, &row, None, out)
+                let is_frozen = |id| rows(snapshot).any(|other| other.service.id() == id && other.has(Flags::FROZEN));
+                let stays = |(id, state)| state == State::Stuck || is_frozen(id);
+                let is_held_up = outdated.any(|(node, old)| row.outdated().contains(node) && stays(old));
+                describe(if is_held_up { Failed } else { Waiting }, &row, None, out)
             }
         };
     }

@@ -348,6 +348,30 @@ fn a_command_is_done_only_when_all_members_have_reached_its_goal() {
 }
 
 #[test]
+fn a_stuck_old_service_fails_only_the_wait_of_those_behind_it() {
+    // The stop of a stuck service is repeated, so that one is busy, too.
+    let cases = [(State::Unknown, true, Waiting), (State::Unknown, false, Failed), (State::Stuck, true, Failed)];
+    for (state, busy, want) in cases {
+        let mut world = World::new();
+        world.reports[0].as_mut().unwrap().outdated = Some((ServiceId::of("old"), State::Stuck));
+        world.is(1, state).outdated().report(1).busy = busy;
+        let reply: Reply = world.with_snapshot(|snapshot| scene::reply("settled web", snapshot));
+        assert_eq!(reply.state, want, "{state:?}, {busy}: {}", reply.text);
+    }
+}
+
+#[test]
+fn a_wait_fails_if_the_old_definition_was_frozen_during_its_stop() {
+    for (busy, want) in [(true, Waiting), (false, Failed)] {
+        let mut world = World::new();
+        world.reports[0].as_mut().unwrap().outdated = Some((ServiceId::of("web"), State::Stopping));
+        world.agreed(Verb::Freeze, None).is(1, State::Unknown).outdated().report(1).busy = busy;
+        let reply: Reply = world.with_snapshot(|snapshot| scene::reply("settled web", snapshot));
+        assert_eq!(reply.state, want, "{busy}: {}", reply.text);
+    }
+}
+
+#[test]
 fn events_name_the_service_and_alarms_reach_the_hooks() {
     let (mut world, web) = (World::new(), ServiceId::of("web"));
     for state in [State::Found, State::Starting, State::Running, State::Stopping, State::Stuck, State::Stopped] {

@@ -1,8 +1,8 @@
 //! Services that do no harm: the rules S2 to S10.
 
 use quorate::base::directives::{Flags, ServiceRequest, Verb};
-use quorate::base::service::Fault;
 use quorate::base::service::Operation::{Check, Probe, Start, Stop};
+use quorate::base::service::{Fault, Obstacle};
 use quorate::base::{DiskSet, ServiceId, ServiceSet};
 use quorate::cluster::BLIND_TIE_MS;
 use quorate::cluster::event::Grade;
@@ -376,6 +376,26 @@ pub(super) fn s8_stuck_definition_blocks_only_what_it_may_hold() {
     assert_eq!(world.holders_of(GROUP), set(&[]));
     assert!(world.request_service(node(1), ServiceRequest { service: DB, ..request(Verb::Forget, 0) }));
     arrives(&mut world, 2);
+}
+
+/// S8: beside a stuck definition, a node's report tells a service that only restarts from one that is held up.
+pub(super) fn s8_report_tells_a_restart_from_a_wait_without_end() {
+    let with = |resources| ServiceSpec { nodes: web(&[2]).nodes, ..service_spec(WEB, resources) };
+    let is_reported = |world: &World, busy| {
+        world.report_of(node(2), 0).is_some_and(|it| (it.obstacle, it.busy) == (Some(Obstacle::OldConfig), busy))
+    };
+    let mut world = booting(Options::calm(3, true), &[with(MOUNT..ADDRESS), db(&[2])]);
+    reach(&mut world, "both run", |world| !world.answering(DB_ADDRESS).is_empty());
+    world.add_defect(Defect::Fails(Stop), set(&[2]), DB_DAEMON, FOREVER);
+    reconfigure(&mut world, |settings| settings.services.truncate(1));
+    wait(&mut world, 5 * S);
+    world.add_defect(Defect::Slow, set(&[2]), MOUNT, FOREVER);
+    reconfigure(&mut world, |settings| settings.services[0] = with(MOUNT..ADDRESS + 1));
+    reach(&mut world, "the restart is reported", |world| is_reported(world, true) || is_reported(world, false));
+    assert!(is_reported(&world, true));
+    arrives(&mut world, 2);
+    reconfigure(&mut world, |settings| settings.services[0] = with(GROUP..ADDRESS + 1));
+    reach(&mut world, "the wait is reported", |world| is_reported(world, false));
 }
 
 /// S8: an address of a stuck definition waits, through any number of configurations.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::base::service::{Fault, Operation, Outcome};
+use quorate::base::service::{Fault, Operation, Outcome, ServiceReport};
 use quorate::base::{NodeId, NodeSet, ServiceId, ViewId};
 use quorate::cluster::event::{Op, System};
 use quorate::cluster::services::Supervised;
@@ -312,6 +312,11 @@ impl World {
     pub(super) fn has_lease(&self, node: usize) -> bool {
         let machine = &self.machines[node];
         machine.node.as_ref().is_some_and(|core| machine.clock.ms(self.now) < core.service_lease_ms())
+    }
+
+    /// What a node reports about the service with this index.
+    pub fn report_of(&self, node: NodeId, service: usize) -> Option<ServiceReport> {
+        Some(self.machines[node.index()].node.as_ref()?.service_overview()?.report(service, node))
     }
 
     /// The machines on which this resource may be active.
