@@ -1,8 +1,10 @@
 //! `quorate config import`: converts an RHCS cluster.conf, and lists everything that has no counterpart here.
 
 mod daemons;
+mod qdisk;
 mod reasons;
 mod rm;
+mod storage;
 
 use std::fmt::{Display, Write as _};
 use std::io::BufRead;
@@ -10,7 +12,7 @@ use std::net::IpAddr;
 
 use crate::api::Exit;
 use crate::api::Failure;
-use crate::base::limits::{MOUNTS_MAX, NAME_BYTES_MAX, SERVICES_MAX};
+use crate::base::limits::{NAME_BYTES_MAX, SERVICES_MAX};
 use crate::config::schema::text;
 use crate::config::show::Text;
 use crate::config::{TIMING, defaults};
@@ -368,195 +370,10 @@ impl<'a> Import<'a> {
         }
     }
 
-    fn qdisk(&mut self, nodes: &[Node<'_>]) {
-        let Some(disk) = self.first("quorumd") else { return };
-        self.line("\n[qdisk]");
-        let label = &self.renamed(disk, "label", "qdisk", "the disk gets that label when it is formatted");
-        match (self.given.qdisk, disk.get("device")) {
-            (Some(device), _) | (None, Some(device)) => self.device(device),
-            // qdiskd looked for the disk by its label.
-            (None, None) => self.text_key("device", &format!("label:{label}")),
-        }
-        self.text_key("label", label);
-        self.secret("qdisk", "signing_key", self.given.keys.map(|[_, key]| key));
-        if self.number(disk, "votes").is_some() {
-            let (votes, others) = qdisk_votes(disk, nodes);
-            if others {
-                let why = format!(
-                    "the disk must have at least one vote, and fewer than all nodes together; it gets {votes}, with \
-                     which the last node continues alone"
-                );
-                self.left(disk, "votes", &why);
-            }
-            self.number_key("votes", Some(votes));
-        }
-        // 0 stands for the default of qdiskd.
-        if let Some(score) = self.number(disk, "min_score").filter(|&score| score != 0) {
-            self.number_key("min_score", Some(score));
-        }
-        let heuristics: Vec<_> = self.named("heuristic").collect();
-        match disk.get("reboot") {
-            _ if heuristics.is_empty() => {}
-            Some("0" | "no") => {}
-            Some(_) => self.key("reboot_on_low_score", &true),
-            None => self.notes.push(
-                "Not converted: the default of quorumd to reboot a node when its score falls, because one silent \
-                 router would reset all \
-                 nodes; reboot_on_low_score = true restores it."
-                    .into(),
-            ),
-        }
-        for heuristic in heuristics {
-            self.heuristic(heuristic);
-        }
-        let votes =
-            if disk.get("votes").is_none() && nodes.iter().any(|node| node.votes.is_some_and(|votes| votes != 1)) {
-                " Its votes are the sum of all node votes minus the smallest."
-            } else {
-                ""
-            };
-        self.notes.push(format!(
-            "The quorum disk format differs from qdiskd's: once the old cluster is stopped, format it with `quorate \
-             qdisk format --force`.{votes}"
-        ));
-    }
-
-    fn heuristic(&mut self, heuristic: &Element) {
-        let program = heuristic.get("program").unwrap_or_default();
-        self.line("\n[[qdisk.heuristic]]");
-        match ping(program) {
-            Some(ip) => {
-                self.text_key("kind", "ping");
-                self.text_key("target", &ip.to_string());
-            }
-            None => {
-                self.text_key("kind", "program");
-                self.text_key("target", program);
-                self.key("shell", &true);
-                self.notes.push(format!(
-                    "Heuristic {} (line {}) is run by /bin/sh of the image, which must contain everything that it \
-                     calls.",
-                    Text(program),
-                    heuristic.line
-                ));
-            }
-        }
-        if let Some(score) = self.number(heuristic, "score") {
-            self.number_key("score", Some(score));
-        }
-        // 0 stands for the default of qdiskd.
-        if let Some(interval) = self.number(heuristic, "interval").filter(|&interval| interval != 0) {
-            self.number_key("interval_ms", Some(interval.saturating_mul(1000)));
-        }
-        if let Some(tko) = self.number(heuristic, "tko").filter(|&tko| tko != 0) {
-            self.number_key("tko", Some(tko));
-        }
-    }
-
     fn device(&mut self, device: &str) {
         self.text_key("device", device);
         if device.starts_with("/dev/disk/") {
             self.notes.push(format!("{device}: such names do not exist in an initramfs; use lun:N, or /dev/sdX."));
-        }
-    }
-
-    /// The disks that were fenced by reservations, listed either once for all nodes or per node
-    /// (as `ccs --addfenceinst` does).
-    fn fenced_disks(&mut self) -> Vec<&'a str> {
-        let disks = |element: &'a Element| {
-            let devices = element.get("devices").unwrap_or_default();
-            devices.split([',', ' ']).filter(|device| !device.is_empty())
-        };
-        let agents: Vec<&Element> = self.named("fencedevice").filter(|device| reserves(device)).collect();
-        let agent_of = |device: &Element| agents.iter().copied().find(|agent| agent.get("name") == device.get("name"));
-        let with_agent = |device: &'a Element| agent_of(device).map(|agent| [agent, device]);
-        let of_node = |node| self.inside(node, "device").filter_map(with_agent).flatten().flat_map(disks);
-        let is_unused = |agent: &&Element| self.named("device").all(|device| device.get("name") != agent.get("name"));
-        let mut found: Vec<&str> = agents.iter().copied().filter(is_unused).flat_map(disks).collect();
-        let Some(first) = self.first("clusternode") else { return found };
-        let of_first: Vec<&str> = of_node(first).collect();
-        let has_others = |node: &&'a Element| {
-            let own: Vec<&str> = of_node(node).collect();
-            own.iter().any(|disk| !of_first.contains(disk)) || of_first.iter().any(|disk| !own.contains(disk))
-        };
-        if let Some(other) = self.named("clusternode").find(has_others) {
-            self.left(
-                other,
-                "name",
-                "different disks are fenced there than on the first node, and a disk may have a different name on \
-                 each; name the shared ones with --data lun:N",
-            );
-            return Vec::new();
-        }
-        found.extend(of_first);
-        found
-    }
-
-    fn data(&mut self) {
-        let named: Vec<&str> = self.given.data.iter().map(String::as_str).collect();
-        let mut fenced = self.fenced_disks();
-        let disks = if named.is_empty() { std::mem::take(&mut fenced) } else { named };
-        fenced.sort_unstable();
-        fenced.dedup();
-        if fenced.len() > disks.len() {
-            let (count, names) = (disks.len(), fenced.join(", "));
-            self.notes.push(format!("Not converted: the fenced disks {names}, because --data names only {count}."));
-        }
-        let mut seen: Vec<&str> = Vec::new();
-        for device in disks {
-            if !seen.contains(&device) {
-                seen.push(device);
-                self.line("\n[[data]]");
-                self.device(device);
-            }
-        }
-        if seen.is_empty() {
-            self.line(
-                "\n# The disks that carry reservations: up to 64, the first decides.\n# [[data]]\n# device = \
-                \"lun:0\"",
-            );
-            self.blank.push("[[data]] (--data DEVICE)".into());
-        }
-    }
-
-    /// The first cluster file system that has the mount point of this one.
-    fn first_on_its_directory<'b>(&self, element: &'b Element) -> &'b Element
-    where
-        'a: 'b,
-    {
-        let directory = |of: &'b Element| of.get("mountpoint").map(|path| path.trim_end_matches('/'));
-        self.named("clusterfs").find(|other| directory(other) == directory(element)).unwrap_or(element)
-    }
-
-    /// The file systems that rgmanager mounted on every node.
-    fn mounts(&mut self) {
-        let mut count = 0;
-        for element in self.named("clusterfs") {
-            let (Some(device), Some(directory)) = (element.get("device"), element.get("mountpoint")) else { continue };
-            let first = self.first_on_its_directory(element);
-            if first.get("device") != Some(device) {
-                self.left(element, "device", "every node mounts another file system on that directory");
-            } else if element.get("fstype").is_some_and(|kind| kind != defaults::FILE_SYSTEM) {
-                self.left(element, "fstype", "only gfs2 can be shared by several nodes");
-            } else if std::ptr::eq(first, element) {
-                count += 1;
-                let start = self.out.len();
-                self.line("\n[[mount]]");
-                self.text_key("device", &resolvable(device));
-                self.text_key("directory", directory.trim_end_matches('/'));
-                element.get("options").into_iter().for_each(|options| self.text_key("options", options));
-                let refused = self.mistakes().into_iter().find(|(at, _)| *at >= start).map(|(_, why)| why);
-                if let Some(why) =
-                    refused.or((count > MOUNTS_MAX).then(|| format!("an image mounts at most {MOUNTS_MAX}")))
-                {
-                    self.comment_out(start, element, &why);
-                }
-            }
-        }
-        if count > 0 {
-            let note = "Only images mount a [[mount]]. On Debian write a line in /etc/fstab for each clusterfs: see \
-                        docs/guide/gfs2.md, and docs/guide/volumes.md for a volume group of clvmd.";
-            self.notes.push(note.into());
         }
     }
 
@@ -660,68 +477,4 @@ fn key_path(element: &Element, attribute: &str) -> String {
 /// Whether the name of a node is its address.
 fn is_address(word: &str) -> bool {
     word.parse::<IpAddr>().is_ok()
-}
-
-/// The target address, if the command line is a plain ping.
-fn ping(program: &str) -> Option<IpAddr> {
-    let mut args = program.split_ascii_whitespace();
-    let name = args.next()?.rsplit('/').next()?;
-    if name != "ping" && name != "ping6" {
-        return None;
-    }
-    let mut found = None;
-    while let Some(arg) = args.next() {
-        if matches!(arg, ">/dev/null" | "1>/dev/null" | "2>/dev/null" | "&>/dev/null" | "2>&1") {
-            continue;
-        }
-        let Some(option) = arg.strip_prefix('-') else {
-            if found.replace(arg.parse().ok()?).is_some() {
-                return None;
-            }
-            continue;
-        };
-        match option.split_at_checked(1)? {
-            ("q" | "n" | "4" | "6", "") => {}
-            // Count, duration and size are replaced by interval_ms, timeout_ms and tko.
-            ("c" | "w" | "W" | "t" | "i" | "s", value) => {
-                let value = if value.is_empty() { args.next()? } else { value };
-                if !value.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
-                    return None;
-                }
-            }
-            _ => return None,
-        }
-    }
-    found
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_plain_ping_command_is_imported_as_ping() {
-        for program in [
-            "ping -c3 -t2 10.156.76.1",
-            "/bin/ping -c 1 -w 1 10.156.76.1 >/dev/null 2>&1",
-            "ping -q -n -W1 -i 0.5 10.156.76.1",
-        ] {
-            assert_eq!(ping(program).map(|ip| ip.to_string()).as_deref(), Some("10.156.76.1"), "{program}");
-        }
-        assert!(ping("ping6 -c1 fd00::1").is_some());
-        for program in [
-            "",
-            "ping",
-            "ping -c1 router",
-            "ping -I eth1 10.0.0.1",
-            "ping -c1 10.0.0.1 10.0.0.2",
-            "ping -c1 10.0.0.1 && true",
-            "ping -c `true` 10.0.0.1",
-            "ping - 10.0.0.1",
-            "ping -é 10.0.0.1",
-            "fping 10.0.0.1",
-        ] {
-            assert_eq!(ping(program), None, "{program}");
-        }
-    }
 }
