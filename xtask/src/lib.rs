@@ -6,6 +6,7 @@ pub mod apt;
 pub mod board;
 pub mod build;
 pub mod config;
+mod git;
 pub mod image;
 pub mod package;
 pub mod paths;

@@ -129,6 +129,11 @@ pub fn output(command: &mut Command) -> Result<Vec<u8>> {
     Ok(output.stdout)
 }
 
+/// As [`output`], for a command that prints UTF-8.
+pub fn text(command: &mut Command) -> Result<String> {
+    Ok(String::from_utf8(output(command)?)?)
+}
+
 /// The exit code for the result of a program. An error is printed as a single message, without the backtrace that
 /// RUST_BACKTRACE would add to one that `main` returns.
 pub fn exit_code(done: Result<()>) -> ExitCode {

@@ -9,16 +9,16 @@ use argh::FromArgs;
 use fs_err as fs;
 
 use crate::board::{Board, Format};
+use crate::git::{changed_since, git, has_same_code};
 use crate::image::extras::Extras;
 use crate::image::kernel::Kernel;
 use crate::image::{Contents, uki};
 use crate::package::{deb, rpm};
+use crate::process::text;
 use crate::{build, paths, process, test};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const EVIDENCE: &str = "docs/reference/evidence.md";
-/// Everything but documents and tests, as pathspecs of git.
-const SHIPPED: [&str; 5] = [".", ":!docs", ":!tests", ":!.github", ":(exclude,glob)*.md"];
 /// The boards and formats of the images.
 const IMAGES: [(&str, Format); 2] = [("uefi", Format::Qcow2), ("hyperv-gen2", Format::Vhdx)];
 /// The licences that dist/copyright names, and whose text must come with the files.
@@ -139,23 +139,22 @@ fn check_clean(root: &Path) -> Result<()> {
 }
 
 /// The page must name a commit with the same shipped code, and have a row for each of these tests that says
-/// that it has passed on that commit.
+/// that it has passed on that code. So the mend of a test does not void the rows of all the others.
 fn check_evidence(root: &Path, tests: &[String]) -> Result<()> {
     let page = fs::read_to_string(root.join(EVIDENCE))?;
     let commit = page.lines().find_map(|line| line.strip_prefix("Commit: `")?.strip_suffix('`'));
-    let commit = commit.filter(|it| it.len() >= 8 && it.chars().all(|digit| digit.is_ascii_hexdigit()));
     let commit = commit.with_context(|| format!("{EVIDENCE} has no line \"Commit: `HASH`\""))?;
-    let changed = text(git(root, &["diff", "--name-only", commit, "HEAD", "--"]).args(SHIPPED))?;
+    let changed = changed_since(root, commit)?;
     ensure!(changed.is_empty(), "these have changed since {commit}, so the tests must run again:\n{changed}");
     let rows: Vec<Vec<&str>> = page.lines().map(|line| line.split('|').map(str::trim).collect()).collect();
     let shows = |row: &[&str], name: &str| match *row {
         // A test that has failed before it passed needs its cause on the page, which only a reader can judge.
-        ["", test, result, _, at, ..] => test == name && result.contains(" passed") && at == &commit[..8],
+        ["", test, result, _, at, ..] => test == name && result.contains(" passed") && has_same_code(root, at),
         _ => false,
     };
     let open: Vec<&str> =
         tests.iter().map(String::as_str).filter(|it| !rows.iter().any(|row| shows(row, it))).collect();
-    ensure!(open.is_empty(), "{EVIDENCE} does not say that these have passed on {commit}:\n{}", open.join("\n"));
+    ensure!(open.is_empty(), "{EVIDENCE} does not say that these have passed on this code:\n{}", open.join("\n"));
     Ok(())
 }
 
@@ -195,16 +194,6 @@ fn found_in(file: &Path, expression: &str) -> Result<String> {
     Ok(found.lines().next().unwrap_or_default().into())
 }
 
-fn git(root: &Path, args: &[&str]) -> Command {
-    let mut command = Command::new("git");
-    command.current_dir(root).args(args);
-    command
-}
-
-fn text(command: &mut Command) -> Result<String> {
-    Ok(String::from_utf8(process::output(command)?)?)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -224,10 +213,15 @@ mod tests {
                 .map_or_else(|error| error.to_string(), |()| "released".into())
         };
         run(&["init"]);
-        commit("src/main.rs", "1");
-        let hash = run(&["rev-parse", "--short=8", "HEAD"]).trim_end().to_owned();
+        let [older, hash, later] = ["src/lib.rs", "src/main.rs", "tests/five.rs"].map(|file| {
+            commit(file, "1");
+            run(&["rev-parse", "--short=8", "HEAD"]).trim_end().to_owned()
+        });
         let page = format!("Commit: `{hash}`\n| vm::five | 1 passed | 300 | {hash} | 2026-12-29 |\n");
-        assert!(commit(EVIDENCE, "Commit: `HEAD`\n").contains("has no line"));
+        assert!(commit(EVIDENCE, "Commit: `HEAD`\n").contains("is not the hash"));
+        let ran_on = |other: &str| commit(EVIDENCE, &page.replace(&format!("| {hash}"), &format!("| {other}")));
+        assert!(ran_on(&older).ends_with("\nvm::five") && ran_on("HEAD").ends_with("\nvm::five"));
+        assert_eq!(ran_on(&later), "released");
         for (good, bad) in [("1 passed", "1 FAILED"), ("vm::five", "vm::six"), (" | 2026", "+ | 2026")] {
             assert!(commit(EVIDENCE, &page.replace(good, bad)).ends_with("\nvm::five"), "{bad}");
         }

@@ -14,8 +14,8 @@ use fs_err as fs;
 
 use self::checks::{CHECKS, Check, Kind};
 use self::results::{Count, Results, Start};
-use crate::paths;
 use crate::process::Process;
+use crate::{git, paths};
 
 /// Run the tests, go on after a failure, and close with a table. Installs the Debian packages that they need.
 #[derive(FromArgs)]
@@ -62,7 +62,8 @@ impl Test {
         };
         // An interrupted run must not leave the table of an earlier one.
         write_table()?;
-        let passed = if self.resume { results.passed()? } else { Vec::new() };
+        let counts = |commit: &str| git::has_same_code(paths::workspace(), commit);
+        let passed = if self.resume { results.passed(counts)? } else { Vec::new() };
         let ran = self.side_by_side(still_due(&chosen, &passed), &results);
         write_table().and(ran)?;
         let (table, Count { passed, failed }) = results.table(&chosen)?;

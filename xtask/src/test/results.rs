@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use fs_err as fs;
 use serde::{Deserialize, Serialize};
 
-use crate::{paths, process};
+use crate::{git, paths, process};
 
 /// Numbers of tests.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -72,10 +72,11 @@ impl Results {
         Ok(fs::OpenOptions::new().create(true).append(true).open(&self.0)?.write_all(line.as_bytes())?)
     }
 
-    /// The names whose latest run has passed.
-    pub fn passed(&self) -> Result<Vec<String>> {
+    /// The names whose latest run has passed, on a commit that `counts`.
+    pub fn passed(&self, counts: impl Fn(&str) -> bool) -> Result<Vec<String>> {
         let records = self.read()?;
-        let has_passed = |name: &&String| latest(&records, name).is_some_and(|record| record.count.failed == 0);
+        let has_passed =
+            |name: &&String| latest(&records, name).is_some_and(|it| it.count.failed == 0 && counts(&it.commit));
         Ok(records.iter().map(|record| &record.name).filter(has_passed).cloned().collect())
     }
 
@@ -134,8 +135,7 @@ pub fn commit() -> Option<String> {
 }
 
 fn git(args: &[&str]) -> Option<String> {
-    let output = process::output(Command::new("git").current_dir(paths::workspace()).args(args)).ok()?;
-    Some(String::from_utf8_lossy(&output).trim().into())
+    Some(process::text(&mut git::git(paths::workspace(), args)).ok()?.trim().into())
 }
 
 #[cfg(test)]
@@ -149,7 +149,8 @@ mod tests {
         for (name, count) in [("a", None), ("b", Some(Count::ONE)), ("a", Some(Count::ONE)), ("b", None)] {
             results.add(name, count.context("it broke"), &Start::now()).unwrap();
         }
-        assert_eq!(results.passed().unwrap(), ["a", "a"]);
+        assert_eq!(results.passed(|_| true).unwrap(), ["a", "a"]);
+        assert!(results.passed(|_| false).unwrap().is_empty());
         let (table, count) = results.table(&["a", "b", "c"].map(String::from)).unwrap();
         assert_eq!(count, Count { passed: 1, failed: 2 });
         let rows: Vec<&str> = table.lines().skip(2).take(3).map(|row| row.split('|').nth(2).unwrap().trim()).collect();
