@@ -272,6 +272,10 @@ impl World {
         if let Some(wire) = &mut self.machines[node].wire {
             wire.follow(nodes, config, own, previous);
         }
+        // A node that catches up takes configurations that are no longer in force.
+        if (0..self.machines.len()).all(|other| self.config_number(other) <= Some(number)) {
+            self.detach_removed_disks(nodes, self.configs.known[number].settings.data_disks.indices());
+        }
     }
 
     /// At the end of all faults operators apply the original configuration again, with all nodes and disks. The images

@@ -41,7 +41,8 @@ impl World {
 
     /// Does this machine use the disk of its own accord?
     pub(super) fn has_assembled(&self, node: usize, disk: usize) -> bool {
-        self.options.spare_disks == 0 || self.machines[node].volumes.assembled.contains(disk)
+        let Volumes { assembled, detached, .. } = self.machines[node].volumes;
+        self.options.spare_disks == 0 || assembled.without(detached).contains(disk)
     }
 
     /// The gate opens, and the system assembles all that it finds, except where the agent refuses that.
@@ -135,6 +136,15 @@ impl World {
         }
         if !disks.is_empty() {
             settings.data_disks = list_of(disks);
+        }
+    }
+
+    /// Nothing fences a removed machine on a removed disk, so operators detach it (docs/reference/limits.md). They
+    /// leave it the disks that are still configured, so that the fence is tested there.
+    pub(super) fn detach_removed_disks(&mut self, nodes: NodeSet, disks: DiskSet) {
+        for machine in self.machines.iter_mut().filter(|machine| !nodes.contains(node_id(machine.index))) {
+            let volumes = &mut machine.volumes;
+            volumes.detached = volumes.detached.union(volumes.assembled.without(disks));
         }
     }
 

@@ -168,6 +168,8 @@ pub(super) struct Wdt {
 pub(super) struct Volumes {
     /// The disks that the kernel writes to.
     pub assembled: DiskSet,
+    /// The disks that an operator has detached, because the machine was removed from the cluster.
+    pub detached: DiskSet,
     /// The disks that its core had after the last step.
     pub known: DiskSet,
     /// A `Due::Withdraw` is scheduled.
