@@ -142,12 +142,12 @@ pub fn should_prepare(cx: &Cx, state: &State, policy: &mut Policy, step: &mut St
     }
     let since_ms = *policy.election.leaderless_since_ms.get_or_insert(cx.now_ms);
     let Some(rank) = rank(cx, state, policy) else { return false };
+    let before = rank + u64::from(coordinator_may_regain_quorum(cx, state, policy, evictions));
     // After an outage the turns begin when the missing nodes have had their grace period. Otherwise the whole partition
     // would propose at once. So a node has to track the outage even before its turn.
-    let isolated = may_be_isolated(cx, state, policy, since_ms);
+    let isolated = may_be_isolated(cx, state, policy, since_ms, before);
     let Policy { outage, election, detector, .. } = &*policy;
     let outage_end_ms = if outage::misses_members(state) { outage.grace_until_ms(cx) } else { outage.grace_from_ms() };
-    let before = rank + u64::from(coordinator_may_regain_quorum(cx, state, policy, evictions));
     let turn_ms = since_ms.max(outage_end_ms) + before * cx.suspect_ms();
     cx.now_ms >= turn_ms.max(election.backoff_until_ms).max(election.cannot_fence_until_ms)
         && !isolated
@@ -157,10 +157,11 @@ pub fn should_prepare(cx: &Cx, state: &State, policy: &mut Policy, step: &mut St
 }
 
 /// Must evictions wait, because the fault may lie on this side? `since_ms`: when the others went missing.
-fn may_be_isolated(cx: &Cx, state: &State, policy: &mut Policy, since_ms: u64) -> bool {
+/// `turns_before`: the nodes of this side that may act first.
+fn may_be_isolated(cx: &Cx, state: &State, policy: &mut Policy, since_ms: u64, turns_before: u64) -> bool {
     let Policy { outage, detector, requests, .. } = policy;
     outage.poll_hold_down(cx, state, detector, since_ms)
-        || partition::tie_is_open(cx, state, (outage, detector), requests.evictions(cx, state), since_ms)
+        || partition::tie_is_open(cx, state, (outage, detector), requests.evictions(cx, state), since_ms, turns_before)
 }
 
 /// Is the coordinator heard although it does not report quorum? Then it gets one more suspect time to regain it, unless
@@ -241,7 +242,7 @@ pub fn should_register_early(cx: &Cx, state: &State, policy: &Policy) -> bool {
 pub(super) fn may_evict_now(cx: &Cx, state: &State, policy: &mut Policy, step: &mut Step<'_>) -> bool {
     let since_ms = *policy.election.split_since_ms.get_or_insert(cx.now_ms);
     // Call this first: it records the end of the network outage, from which the other waits are measured.
-    let isolated = may_be_isolated(cx, state, policy, since_ms);
+    let isolated = may_be_isolated(cx, state, policy, since_ms, 0);
     let Policy { outage, election, detector, .. } = policy;
     if !isolated && outage.expects_more_losses(cx, state, detector, since_ms) {
         return false;
@@ -270,7 +271,7 @@ pub fn has_enough_promises(cx: &Cx, state: &State, policy: &mut Policy, tally: &
     let since_ms = policy.election.leaderless_since_ms.unwrap_or(tally.since_ms);
     let may_go_on_without = promises_overdue_ms(cx, state, policy, tally).is_some()
         && !partition::must_delay_fencing(cx, state, &policy.outage, since_ms, step);
-    let isolated = may_be_isolated(cx, state, policy, since_ms);
+    let isolated = may_be_isolated(cx, state, policy, since_ms, 0);
     let qdisk_answered = tally.votes.qdisk || !quorum::may_claim_qdisk(cx, state);
     let all_promised = qdisk_answered && state.peers.alive().is_subset(tally.votes.nodes());
     !isolated && !policy.outage.awaits_members(cx, state) && (all_promised || may_go_on_without)

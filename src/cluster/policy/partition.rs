@@ -56,12 +56,14 @@ fn fresh(cx: &Cx, state: &State) -> NodeSet {
 
 /// Rule S7: must this side wait, because another one with as many votes is alive, and may be the one that serves the
 /// clients? `evictions`: the nodes that an operator wants evicted. `since_ms`: start of the wait.
+/// `turns_before`: the nodes of this side that may act first.
 pub(super) fn tie_is_open(
     cx: &Cx,
     state: &State,
     (outage, detector): (&Outage, &Detector),
     evictions: NodeSet,
     since_ms: u64,
+    turns_before: u64,
 ) -> bool {
     let Some(view) = state.member.joined(cx).filter(|_| state.qdisk.is_usable(cx)) else { return false };
     let is_rival = |node: &NodeId| {
@@ -88,7 +90,9 @@ pub(super) fn tie_is_open(
         // A switch that hangs, and then restarts, takes this node's link together with the rival's.
         let news_ms = if own.grade == Some(Grade::Unknown) { outage.peer_unlinked_ms() } else { 0 };
         let is_untested = !cx.needs_heuristics() && cx.uplink.tested_ms < doubted_ms.max(news_ms);
-        is_untested || cx.now_ms < since_ms.max(outage.ports_return_by_ms(doubted_ms)) + wait_ms
+        let end_ms = since_ms.max(outage.ports_return_by_ms(doubted_ms)) + wait_ms;
+        // If the tie ended for the whole side at once, its nodes would refuse each other, and begin to wait again.
+        is_untested || cx.now_ms < end_ms + turns_before * cx.suspect_ms()
     })
 }
 

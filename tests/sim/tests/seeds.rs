@@ -19,7 +19,7 @@ fn play(seeds: impl Iterator<Item = u64> + Send + 'static) {
 /// Each of these seeds revealed a bug in the core.
 #[test]
 fn kept_seeds_hold() {
-    const KEPT: [(u64, &str); 16] = [
+    const KEPT: [(u64, &str); 17] = [
         (8, "a later history restarted its terms at zero, so they superseded no earlier term"),
         (607, "a joiner that did not yet hear its coordinator's echo proposed, and evicted it"),
         (315, "members fought over a live view and evicted each other, round after round"),
@@ -39,6 +39,7 @@ fn kept_seeds_hold() {
         (481944608, "a signed disk with a damaged header and a damaged slot was never used again"),
         (4004869, "a probe of the abort succeeded at last, and the target stayed refused"),
         (50002619, "with rare heartbeats the first peers behind a cut were lost before the others were in doubt"),
+        (70008690, "a tie ended for two nodes of a side at once; they refused each other, and waited anew"),
     ];
     play(KEPT.iter().map(|(seed, _)| *seed));
 }
@@ -59,6 +60,14 @@ fn a_disk_without_a_header_and_with_few_slots_is_formatted_again() {
         let report = std::thread::Builder::new().stack_size(64 << 20).spawn(work).unwrap().join().unwrap();
         assert!(report.violation.is_none(), "{report}");
     }
+}
+
+/// One configuration removes a paused node and a disk. The operator has to detach that disk from it.
+#[test]
+fn a_removed_machine_loses_the_removed_disks() {
+    let work = || run(Options::draw(70006232));
+    let report = std::thread::Builder::new().stack_size(64 << 20).spawn(work).unwrap().join().unwrap();
+    assert!(report.violation.is_none(), "{report}");
 }
 
 /// Each of these seeds revealed a bug in the core, in a world of two nodes whose disks change.
