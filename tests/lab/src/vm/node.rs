@@ -7,10 +7,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
-use super::agent;
 use super::line::Line;
 use super::qemu::Vm;
-use super::toolbox;
+use super::{agent, console, toolbox};
 
 /// A message of the agent on its console. From then on it accepts commands.
 const AGENT_AWAKE: &str = "quorate: this is node ";
@@ -129,6 +128,7 @@ impl Node {
         let mark = format!("@{}@", self.marks.fetch_add(1, Ordering::Relaxed));
         let end = format!("{mark}\r\n");
         let answer = self.vm.ask(&format!("{{ {line}; }} 2>&1; echo \"$?{mark}\""), &end, deadline)?;
+        let answer = console::without_kernel_messages(&answer);
         let answer = answer.strip_suffix(&format!("{mark}\n")).unwrap_or(&answer);
         let digits = answer.len() - answer.trim_end_matches(|c: char| c.is_ascii_digit()).len();
         let (answer, status) = answer.split_at(answer.len() - digits);
