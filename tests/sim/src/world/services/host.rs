@@ -314,7 +314,7 @@ impl World {
         machine.node.as_ref().is_some_and(|core| machine.clock.ms(self.now) < core.service_lease_ms())
     }
 
-    /// What a node reports about the service with this index.
+    /// The report of a node on the service with this index.
     pub fn report_of(&self, node: NodeId, service: usize) -> Option<ServiceReport> {
         Some(self.machines[node.index()].node.as_ref()?.service_overview()?.report(service, node))
     }
