@@ -42,6 +42,7 @@ mod services_plans;
 mod signed;
 mod slots;
 mod strangers;
+mod strays;
 mod taints;
 mod watchdog;
 
@@ -74,6 +75,7 @@ use services_plans::*;
 use signed::*;
 use slots::*;
 use strangers::*;
+use strays::*;
 use taints::*;
 use watchdog::*;
 
