@@ -75,7 +75,7 @@ pub fn settled(name: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outc
     if !all_know(snapshot) {
         return print(Waiting, UNCONFIRMED);
     }
-    // What is stuck beside a stop that still runs need not be in this service's way.
+    // A stop that still runs may be this service's only obstacle, even if another service is stuck on that node.
     if !row.nodes_with(|report| report.state == State::Unknown && report.busy).is_empty() {
         return describe(Waiting, &row, None, out);
     }
