@@ -216,15 +216,24 @@ fn send(agent: Client<'_>, blob: &[u8]) -> Result<(), Failure> {
     request(SocketQuery::ConfigApply)
 }
 
-/// Warns of removed nodes that cannot learn of their removal. Nodes learn of it from a member or from the quorum disk.
+/// Warns of the harm that a removed machine can do until it learns of its removal, from a member or the quorum disk.
 fn warn_of_removed(running: &Cluster, next: &Cluster) {
     let removed: Vec<&str> =
         running.nodes.iter().filter(|node| next.node(node.id).is_none()).map(|node| node.name.as_str()).collect();
-    if !removed.is_empty() && next.qdisk.is_none() {
+    if removed.is_empty() {
+        return;
+    }
+    let removed = removed.join(", ");
+    if !running.data.is_empty() {
         print_error(format_args!(
-            "Delete the images of {} before these machines start again: without a quorum disk, and without contact \
-             with a member, they form a cluster with the old configuration.",
-            removed.join(", ")
+            "Make sure that {removed} cannot reach the shared disks any more. A removed node counts as off for good: \
+             if it is only paused, it can write to a data disk that you remove now or later."
+        ));
+    }
+    if next.qdisk.is_none() {
+        print_error(format_args!(
+            "Delete the images of {removed} before these machines start again: without a quorum disk, and without \
+             contact with a member, they form a cluster with the old configuration."
         ));
     }
 }

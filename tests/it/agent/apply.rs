@@ -105,6 +105,7 @@ fn a_removed_node_learns_of_its_removal_and_stays_out() {
         code == Some(0) && printed.contains("Delete the images of my-vm3 before these machines start again"),
         "{printed}"
     );
+    assert!(printed.contains("Make sure that my-vm3 cannot reach the shared disks any more."), "{printed}");
     let mut removed = lab.start(3);
     removed.wait_line("This node was removed from the cluster, which runs configuration 2");
     let status = unwrapped(&lab.quorate(3, &["status"]).1);
