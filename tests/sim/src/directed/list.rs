@@ -359,6 +359,7 @@ macro_rules! each_directed_scenario {
             s7_tie_delays_neither_a_death_nor_an_operator,
             s8_stuck_definition_blocks_only_what_it_may_hold,
             s8_report_tells_a_restart_from_a_wait_without_end,
+            s8_frozen_restart_is_busy_until_its_operation_ends,
             s8_address_of_a_stuck_definition_waits,
             v5_take_over_does_not_outlast_the_return,
             v5_node_that_joins_waits_before_it_adds_an_address,

@@ -279,12 +279,14 @@ pub(super) fn s8_stuck_definition_blocks_only_what_it_may_hold() {
     arrives(&mut world, 2);
 }
 
+/// Does node 2 report that the first service waits for an old definition? `busy`: a stop in its way still runs.
+fn is_held_up(world: &World, busy: bool) -> bool {
+    world.report_of(node(2), 0).is_some_and(|it| (it.obstacle, it.busy) == (Some(Obstacle::OldConfig), busy))
+}
+
 /// S8: beside a stuck definition, a node's report tells a service that only restarts from one that is held up.
 pub(super) fn s8_report_tells_a_restart_from_a_wait_without_end() {
     let with = |resources| ServiceSpec { nodes: web(&[2]).nodes, ..service_spec(WEB, resources) };
-    let is_reported = |world: &World, busy| {
-        world.report_of(node(2), 0).is_some_and(|it| (it.obstacle, it.busy) == (Some(Obstacle::OldConfig), busy))
-    };
     let mut world = booting(Options::calm(3, true), &[with(MOUNT..ADDRESS), db(&[2])]);
     reach(&mut world, "both run", |world| !world.answering(DB_ADDRESS).is_empty());
     world.add_defect(Defect::Fails(Stop), set(&[2]), DB_DAEMON, FOREVER);
@@ -292,11 +294,25 @@ pub(super) fn s8_report_tells_a_restart_from_a_wait_without_end() {
     wait(&mut world, 5 * S);
     world.add_defect(Defect::Slow, set(&[2]), MOUNT, FOREVER);
     reconfigure(&mut world, |settings| settings.services[0] = with(MOUNT..ADDRESS + 1));
-    reach(&mut world, "the restart is reported", |world| is_reported(world, true) || is_reported(world, false));
-    assert!(is_reported(&world, true));
+    reach(&mut world, "the restart is reported", |world| is_held_up(world, true) || is_held_up(world, false));
+    assert!(is_held_up(&world, true));
     arrives(&mut world, 2);
     reconfigure(&mut world, |settings| settings.services[0] = with(GROUP..ADDRESS + 1));
-    reach(&mut world, "the wait is reported", |world| is_reported(world, false));
+    reach(&mut world, "the wait is reported", |world| is_held_up(world, false));
+}
+
+/// S8: `service freeze` promises that no operation runs any more, so it needs to know of the old definition's last one.
+pub(super) fn s8_frozen_restart_is_busy_until_its_operation_ends() {
+    let mut world = running(&[web(&[2])]);
+    world.add_defect(Defect::Slow, set(&[2]), DAEMON, FOREVER);
+    reconfigure(&mut world, |settings| {
+        settings.services[0] = ServiceSpec { nodes: web(&[2]).nodes, ..service_spec(WEB, MOUNT..ADDRESS + 1) }
+    });
+    reach(&mut world, "the slow stop has begun", |world| stops_on(world, 2).contains(&DAEMON));
+    command(&mut world, Verb::Freeze, 0);
+    reach(&mut world, "it is frozen", |world| flags(world).contains(Flags::FROZEN));
+    reach(&mut world, "no operation is reported", |world| is_held_up(world, false));
+    assert!(world.holders_of(DAEMON).is_empty() && !stops_on(&world, 2).contains(&MOUNT));
 }
 
 /// S8: an address of a stuck definition waits, through any number of configurations.
