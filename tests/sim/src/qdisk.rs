@@ -121,12 +121,12 @@ impl Qdisk {
         image.header
     }
 
-    /// True if the header is damaged, and at most half of the slots are valid.
+    /// True if the header is damaged, and no slot names the disk or at most half of them are valid.
     pub fn has_lost_its_identity(&self) -> bool {
         let mut image = empty_image();
         decode_image(&mut image, &self.own, self.unit, &self.expect);
         let valid = image.slots.iter().filter_map(SlotRead::valid).count();
-        image.header_damaged && 2 * valid <= self.expect.nodes.iter().count()
+        image.header_damaged && (image.header.is_err() || 2 * valid <= self.expect.nodes.iter().count())
     }
 
     /// The number of bytes that a node reads: from the header to the last record of the last node.

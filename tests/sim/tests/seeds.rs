@@ -52,10 +52,11 @@ fn a_blank_disk_with_the_own_slot_is_not_the_quorum_disk() {
     assert!(report.violation.is_none(), "{report}");
 }
 
-/// The header is forged in both. The first disk has slots of two disks; the second is new, and has one slot of three.
+/// The header is forged in all. The first disk has slots of two disks; the second is new, and has one slot of three; on
+/// the third no slot has the copies of two consecutive writes.
 #[test]
 fn a_disk_without_a_header_and_with_few_slots_is_formatted_again() {
-    for seed in [50020305, 60008304] {
+    for seed in [50020305, 60008304, 90005739] {
         let work = move || run(Options::draw(seed));
         let report = std::thread::Builder::new().stack_size(64 << 20).spawn(work).unwrap().join().unwrap();
         assert!(report.violation.is_none(), "{report}");

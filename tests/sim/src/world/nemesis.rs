@@ -2,7 +2,7 @@
 
 use quorate::base::{NodeSet, PrKey};
 use quorate::cluster::status::{DiskRole, Waiting};
-use quorate::disk::{HeaderFault, SlotRead};
+use quorate::disk::SlotRead;
 use quorate::scsi::target::{Attention, Personality};
 
 use super::machine::{Input, Power};
@@ -294,7 +294,7 @@ impl World {
     pub(super) fn format_refused_qdisk(&mut self) {
         let fault = |node| self.status_of(node_id(node))?.qdisk?.fault;
         if self.now > self.calm_since.saturating_add(5 * S)
-            && (0..self.machines.len()).all(|node| fault(node) == Some(HeaderFault::NotAQdisk))
+            && (0..self.machines.len()).all(|node| fault(node).is_some())
             && self.qdisk.has_lost_its_identity()
         {
             self.mend(Mend::FormatQdisk);
