@@ -168,6 +168,12 @@ impl View {
         self.id.term.node
     }
 
+    /// True if this is another view with the same name. Only a coordinator whose memory was restored from a snapshot
+    /// proposes one.
+    pub fn is_namesake_of(&self, other: &View) -> bool {
+        self.id == other.id && self != other
+    }
+
     /// True if this incarnation of the node is a member.
     pub fn has_member(&self, node: NodeId, incarnation: Incarnation) -> bool {
         self.members.contains(node) && self.incarnations.of(node) == incarnation

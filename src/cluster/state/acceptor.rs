@@ -119,9 +119,9 @@ impl Acceptor {
     }
 
     /// Replaces an older accepted view by this one, which is committed or active. If it is the same view, raises its
-    /// phase.
+    /// phase. A namesake ([`View::is_namesake_of`]) is replaced as well, or the slot would call its victims fenced.
     pub fn learn(&mut self, view: &View, phase: Phase) {
-        if self.accepted.is_none_or(|held| held.view.id < view.id) {
+        if self.accepted.is_none_or(|held| held.view.id < view.id || held.view.is_namesake_of(view)) {
             (self.accepted, self.phase) = (Some(Proposal { view: *view, base: None }), phase);
         }
         if self.accepted.is_some_and(|held| held.view.id == view.id) {

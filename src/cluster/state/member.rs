@@ -135,7 +135,7 @@ impl Member {
     pub fn classify(&self, cx: &Cx, view: &View, phase: Phase) -> Learned {
         match self.committed() {
             _ if phase < Phase::Committed => Learned::Old,
-            Some(known) if view.id == known.id && phase > self.phase => Learned::Active,
+            Some(known) if view == known && phase > self.phase => Learned::Active,
             Some(known) if view.id <= known.id => Learned::Old,
             _ if cx.is_member_of(view) => Learned::Follow,
             _ if self.is_warm() => Learned::Evicted,

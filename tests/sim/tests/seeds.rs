@@ -19,7 +19,7 @@ fn play(seeds: impl Iterator<Item = u64> + Send + 'static) {
 /// Each of these seeds revealed a bug in the core.
 #[test]
 fn kept_seeds_hold() {
-    const KEPT: [(u64, &str); 17] = [
+    const KEPT: [(u64, &str); 18] = [
         (8, "a later history restarted its terms at zero, so they superseded no earlier term"),
         (607, "a joiner that did not yet hear its coordinator's echo proposed, and evicted it"),
         (315, "members fought over a live view and evicted each other, round after round"),
@@ -40,6 +40,7 @@ fn kept_seeds_hold() {
         (4004869, "a probe of the abort succeeded at last, and the target stayed refused"),
         (50002619, "with rare heartbeats the first peers behind a cut were lost before the others were in doubt"),
         (70008690, "a tie ended for two nodes of a side at once; they refused each other, and waited anew"),
+        (90006928, "a restored coordinator reused a view's name, and its slot then called the wrong view active"),
     ];
     play(KEPT.iter().map(|(seed, _)| *seed));
 }
