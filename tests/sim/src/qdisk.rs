@@ -284,6 +284,13 @@ impl Qdisk {
         self.own.len() / self.unit.bytes()
     }
 
+    /// The lower sequence of the two copies of a node's slot; a copy that does not decode is left out.
+    pub fn lowest_sequence(&self, node: NodeId) -> Option<u64> {
+        let owner = Owner { cluster: self.expect.cluster, node };
+        let copy = |copy| slot::decode(first_record(&self.own[self.unit.slot_offset(node, copy)..]), owner, copy).ok();
+        (0..2).filter_map(copy).map(|slot| slot.sequence).min()
+    }
+
     /// The current contents of a node's slot.
     pub fn slot(&self, node: usize) -> SlotRead {
         let node = NodeId::from_index(node).expect("fewer than 64 nodes");

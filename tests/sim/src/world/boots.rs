@@ -213,7 +213,9 @@ impl World {
         let noted = self.now - taken >= REWIND_NOTED
             && now.delivered != then.delivered
             && now.highest_word() > then.present_word()
-            && self.slot_sequence(node) > then.slot_in_snapshot + 1;
+            && self.slot_sequence(node) > then.slot_in_snapshot + 1
+            // The machine overwrites one copy before it reads, and an earlier restore may have overwritten the other.
+            && self.qdisk.lowest_sequence(who.0) >= Some(then.slot_in_snapshot);
         // Peers forget a later boot when they reboot, so only its slot counts.
         let slot = self.qdisk.slot(node);
         let has_successor = now.incarnation_id() != who
