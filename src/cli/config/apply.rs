@@ -224,12 +224,10 @@ fn warn_of_removed(running: &Cluster, next: &Cluster) {
         return;
     }
     let removed = removed.join(", ");
-    if !running.data.is_empty() {
-        print_error(format_args!(
-            "Make sure that {removed} cannot reach the shared disks any more. A removed node counts as off for good: \
-             if it is only paused, it can write to a data disk that you remove now or later."
-        ));
-    }
+    print_error(format_args!(
+        "Make sure that {removed} cannot reach the shared disks any more. A removed node counts as off for good: if it \
+         is only paused, it can write to a data disk that you remove now or later."
+    ));
     if next.qdisk.is_none() {
         print_error(format_args!(
             "Delete the images of {removed} before these machines start again: without a quorum disk, and without \
