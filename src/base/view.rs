@@ -168,8 +168,8 @@ impl View {
         self.id.term.node
     }
 
-    /// True if this is another view with the same name. Only a coordinator whose memory was restored from a snapshot
-    /// proposes one.
+    /// True if this is another view with the same name. That takes a proposer which has forgotten the first, because
+    /// its memory or the quorum disk went back to an older state.
     pub fn is_namesake_of(&self, other: &View) -> bool {
         self.id == other.id && self != other
     }

@@ -48,15 +48,14 @@ impl Node {
             }
             // In a leadership check the acceptor may hold a later proposal, which was abandoned.
             Reply::Grant => {
-                if state.member.committed_id() == id || self.accept(proposal, step) {
+                if state.member.committed() == Some(&proposal.view) || self.accept(proposal, step) {
                     self.queue_answer(from, ProposerRequest::Accept { round, id }, step);
                 }
             }
         }
     }
 
-    /// Accepts a proposal whose term is not below the promised one. False if it was abandoned or a later one was
-    /// accepted.
+    /// Accepts a proposal whose term is not below the promised one. False if the acceptor refuses it.
     fn accept(&mut self, proposal: &Proposal, step: &mut Step<'_>) -> bool {
         self.promise_term(proposal.view.id.term, step);
         let acceptance = self.state.acceptor.accept(proposal);

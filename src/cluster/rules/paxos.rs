@@ -41,10 +41,7 @@ pub fn judge_accept(cx: &Cx, state: &State, from: NodeId, view: &View, welcome: 
     if !state.peers.is_senders_term(from, term) || !configs::can_accept(cx, state, view) {
         return Reply::Ignore;
     }
-    // The answer carries only the name, so it would count for a view that this node does not hold.
-    let mut known = state.acceptor.accepted().map(|held| &held.view).into_iter().chain(state.member.committed());
-    let name_is_taken = known.any(|known| known.is_namesake_of(view));
-    if term < promised || (term > promised && !welcome) || name_is_taken { Reply::Refuse } else { Reply::Grant }
+    if term < promised || (term > promised && !welcome) { Reply::Refuse } else { Reply::Grant }
 }
 
 /// The answer to a request that was granted, now that the slot is written. A higher promise may have come in between.
@@ -262,7 +259,6 @@ mod tests {
     use super::*;
     use crate::base::{Incarnation, Nonce};
     use crate::cluster::fixture::{DISK, cycle, id, member_with_watchdog, view};
-    use crate::cluster::state::member::Learned;
 
     #[test]
     fn a_view_with_the_quorum_disk_is_not_confirmed_by_the_nodes_alone() {
@@ -273,27 +269,6 @@ mod tests {
         assert!(!check_has_passed(&cx, &state, &view, check));
         state.qdisk.pretend(DISK, Some(cycle(1, Term::ZERO)));
         assert!(check_has_passed(&cx, &state, &view, check));
-    }
-
-    #[test]
-    fn a_view_gets_neither_votes_nor_a_phase_from_its_namesake() {
-        let (cx, mut state) = member_with_watchdog();
-        let real = View { config: cx.config, ..view(5, &[1, 2, 3]) };
-        let namesake = View { config: cx.config, victims: NodeSet::of(id(3)), ..view(5, &[1, 2]) };
-        let replies = |state: &State| [real, namesake].map(|view| judge_accept(&cx, state, id(2), &view, true));
-        state.acceptor.accept(&Proposal { view: namesake, base: None });
-        assert_eq!(replies(&state), [Reply::Refuse, Reply::Grant]);
-
-        state.acceptor.learn(&real, Phase::Committed);
-        assert_eq!(state.acceptor.accepted().map(|held| held.view), Some(real));
-
-        // The acceptor may hold a later proposal than the committed view.
-        state.member.follow(&real);
-        let later = View { id: ViewId { sequence: 6, ..real.id }, ..real };
-        state.acceptor.accept(&Proposal { view: later, base: Some(real) });
-        assert_eq!(replies(&state), [Reply::Grant, Reply::Refuse]);
-        let learned = [real, namesake].map(|view| state.member.classify(&cx, &view, Phase::Active));
-        assert_eq!(learned, [Learned::Active, Learned::Old]);
     }
 
     #[test]

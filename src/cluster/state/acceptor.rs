@@ -53,7 +53,7 @@ pub enum Acceptance {
     New,
     /// It had been accepted before.
     Repeated,
-    /// Not accepted: it was abandoned, or a later one was accepted.
+    /// Not accepted: it was abandoned, or a later one or a namesake was accepted.
     Refused,
 }
 
@@ -108,7 +108,8 @@ impl Acceptor {
         let id = proposal.view.id;
         assert!(id.term >= self.promised, "the caller refuses lower terms");
         match &self.accepted {
-            Some(held) if held.view.id > id => Acceptance::Refused,
+            // The answer carries only the name, so it must not count for a view that this node does not hold.
+            Some(held) if held.view.id > id || held.view.is_namesake_of(&proposal.view) => Acceptance::Refused,
             Some(held) if held.view.id == id && self.phase == Phase::Abandoned => Acceptance::Refused,
             Some(held) if held.view.id == id => Acceptance::Repeated,
             Some(_) | None => {
@@ -168,7 +169,8 @@ impl Acceptor {
 
     /// The base that this proposal imposes on later views: the proposed view or, if it was abandoned, its own base.
     pub fn effective<'a>(&self, proposal: &'a Proposal, phase: Phase) -> Option<&'a View> {
-        let abandoned = phase == Phase::Abandoned || self.is_abandoned(proposal.view.id);
+        // If the name of a committed view was abandoned, that was meant for a namesake.
+        let abandoned = phase == Phase::Abandoned || (phase == Phase::Accepted && self.is_abandoned(proposal.view.id));
         if abandoned { proposal.base.as_ref() } else { Some(&proposal.view) }
     }
 
@@ -197,5 +199,37 @@ impl Acceptor {
     /// their requests.
     pub fn drop_answers(&mut self) {
         self.answers.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::NodeSet;
+    use crate::cluster::fixture::{id, member_with_watchdog, view};
+    use crate::cluster::state::member::Learned;
+
+    fn namesakes() -> (View, View) {
+        (view(5, &[1, 2, 3]), View { victims: NodeSet::of(id(3)), ..view(5, &[1, 2]) })
+    }
+
+    #[test]
+    fn a_committed_view_replaces_its_namesake_and_outlives_its_abandonment() {
+        let ((real, namesake), mut acceptor) = (namesakes(), Acceptor::new());
+        let [first, second] = [namesake, real].map(|view| acceptor.accept(&Proposal { view, base: None }));
+        assert_eq!((first, second), (Acceptance::New, Acceptance::Refused));
+        acceptor.learn(&real, Phase::Committed);
+        acceptor.record_abandoned(namesake.id);
+        assert_eq!(acceptor.effective_own(), Some(&real));
+    }
+
+    #[test]
+    fn a_view_is_not_active_because_its_namesake_is() {
+        let ((real, namesake), (cx, mut state)) = (namesakes(), member_with_watchdog());
+        state.member.follow(&real);
+        let learned = [real, namesake].map(|view| state.member.classify(&cx, &view, Phase::Active));
+        assert_eq!(learned, [Learned::Active, Learned::Old]);
+        state.member.record_activation(&real, 0);
+        assert_eq!([real, namesake].map(|view| state.member.has_activated(&view)), [true, false]);
     }
 }

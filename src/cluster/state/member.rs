@@ -108,7 +108,7 @@ impl Member {
 
     /// Is this the committed view, and is it active? Then its victims are fenced.
     pub fn has_activated(&self, view: &View) -> bool {
-        self.is_active() && self.committed_id() == view.id
+        self.is_active() && self.committed() == Some(view)
     }
 
     /// The last view that this node knows was activated, and the last operation that was issued before it knew.
