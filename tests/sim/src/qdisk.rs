@@ -9,7 +9,7 @@ use quorate::base::{Incarnation, Key, NodeId, NodeSet, Nonce, Phase, Proposal, T
 use quorate::disk::header::{self, Header};
 use quorate::disk::image::{decode_header, find_identity, resolve_at};
 use quorate::disk::layout::RECORD_BYTES;
-use quorate::disk::record::{Record, first_record, sign};
+use quorate::disk::record::{Record, first_record, sign, verify};
 use quorate::disk::slot::{Owner, Trust};
 use quorate::disk::{Expect, HeaderFault, Image, Slot, SlotRead, Unit, decode_image, slot};
 
@@ -121,12 +121,17 @@ impl Qdisk {
         image.header
     }
 
-    /// True if the header is damaged, and no slot names the disk or at most half of them are valid.
+    /// True if the header is damaged, and at most half of the slots are valid, or none has two consecutive writes.
     pub fn has_lost_its_identity(&self) -> bool {
         let mut image = empty_image();
         decode_image(&mut image, &self.own, self.unit, &self.expect);
         let valid = image.slots.iter().filter_map(SlotRead::valid).count();
-        image.header_damaged && (image.header.is_err() || 2 * valid <= self.expect.nodes.iter().count())
+        let has_pair = |node| {
+            let copies = self.copy_for(node, 0).zip(self.copy_for(node, 1));
+            copies.is_some_and(|(a, b)| a.disk == b.disk && a.sequence.abs_diff(b.sequence) == 1)
+        };
+        let nodes = self.expect.nodes;
+        image.header_damaged && (2 * valid <= nodes.iter().count() || !nodes.iter().any(has_pair))
     }
 
     /// The number of bytes that a node reads: from the header to the last record of the last node.
@@ -284,11 +289,12 @@ impl Qdisk {
         self.own.len() / self.unit.bytes()
     }
 
-    /// The lower sequence of the two copies of a node's slot; a copy that does not decode is left out.
-    pub fn lowest_sequence(&self, node: NodeId) -> Option<u64> {
-        let owner = Owner { cluster: self.expect.cluster, node };
-        let copy = |copy| slot::decode(first_record(&self.own[self.unit.slot_offset(node, copy)..]), owner, copy).ok();
-        (0..2).filter_map(copy).map(|slot| slot.sequence).min()
+    /// The copy of a node's slot that a write with this sequence goes to; `None` unless it is valid and signed.
+    pub fn copy_for(&self, node: NodeId, sequence: u64) -> Option<Slot> {
+        let copy = slot::copy_of(sequence);
+        let record = first_record(&self.own[self.unit.slot_offset(node, copy)..]);
+        verify(record, &self.expect.key).ok()?;
+        slot::decode(record, Owner { cluster: self.expect.cluster, node }, copy).ok()
     }
 
     /// The current contents of a node's slot.

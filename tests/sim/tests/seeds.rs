@@ -1,6 +1,6 @@
 //! Seeds that once exposed a bug. `cargo xtask test sim` also runs fresh seeds, different for each commit.
 
-use quorate_sim::{Options, Overrides, run};
+use quorate_sim::{Fault, Options, Overrides, run};
 
 /// Runs seeds on a thread with a large stack, which unoptimised builds need. They were recorded without services.
 fn play(seeds: impl Iterator<Item = u64> + Send + 'static) {
@@ -62,6 +62,17 @@ fn a_disk_without_a_header_and_with_few_slots_is_formatted_again() {
         let report = std::thread::Builder::new().stack_size(64 << 20).spawn(work).unwrap().join().unwrap();
         assert!(report.violation.is_none(), "{report}");
     }
+}
+
+/// Each of two restores overwrites one copy of the machine's slot, so nothing reveals the second.
+#[test]
+fn two_restores_in_a_row_may_go_unnoticed() {
+    use Fault::*;
+    let faults = vec![Snapshot, CoordinatorCut, SplitQdiskNobody, Crash, QdiskUnplugged, PartialPartition];
+    let world = Overrides { nodes: Some(4), seconds: Some(60), faults: Some(faults), ..Overrides::default() };
+    let work = move || run(world.options(92101339));
+    let report = std::thread::Builder::new().stack_size(64 << 20).spawn(work).unwrap().join().unwrap();
+    assert!(report.violation.is_none(), "{report}");
 }
 
 /// One configuration removes a paused node and a disk. The operator has to detach that disk from it.

@@ -207,6 +207,7 @@ impl World {
         then.boot = now.boot + 1;
         then.pauses = now.pauses;
         then.rewound = now.rewound || now.incarnation_id() != who || now.sent != then.sent;
+        let other_copy = self.qdisk.copy_for(who.0, then.slot_in_snapshot);
         // The restore must be detected if peers or disks have seen later actions of this machine. Within a heartbeat or
         // two nobody can tell, and if the machine has made no promise since the snapshot, none can be lost.
         // The qdisk shows it only if a new write has landed since. The first one may repeat a write that had failed.
@@ -215,7 +216,7 @@ impl World {
             && now.highest_word() > then.present_word()
             && self.slot_sequence(node) > then.slot_in_snapshot + 1
             // The machine overwrites one copy before it reads, and an earlier restore may have overwritten the other.
-            && self.qdisk.lowest_sequence(who.0) >= Some(then.slot_in_snapshot);
+            && other_copy.is_some_and(|slot| slot.sequence > then.slot_in_snapshot);
         // Peers forget a later boot when they reboot, so only its slot counts.
         let slot = self.qdisk.slot(node);
         let has_successor = now.incarnation_id() != who
