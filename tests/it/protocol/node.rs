@@ -10,7 +10,7 @@ use std::fmt::Write;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use quorate::base::trace::Ring;
-use quorate::base::{ClusterId, Incarnation, LockspaceName, NodeId, NodeSet, Nonce, PrKey, ViewId};
+use quorate::base::{ClusterId, Incarnation, LockspaceName, NodeId, NodeSet, Nonce, PrKey, Proposal, View, ViewId};
 use quorate::cluster::event::SelfFence;
 use quorate::cluster::event::{Action, Actions, Boot, Op, Repair};
 use quorate::cluster::status::{TargetRefusal, Waiting};
@@ -588,4 +588,26 @@ fn nodes_with_equal_inputs_are_equal() {
     assert!(*original != copy && hash(original) != hash(&copy), "a step changes a node");
     copy.step(world.now_ms + 1000, Event::Tick, &mut actions[1], &mut Ring::new());
     assert!(*original == copy && hash(original) == hash(&copy) && actions[0] == actions[1]);
+}
+
+/// An acceptance names the view only, so a coordinator that was restored from a snapshot would count it for its own.
+#[test]
+fn a_member_accepts_its_committed_view_again_but_no_namesake() {
+    let mut world = World::new(1, false);
+    "nodes 3\nboot 1 2 3\nrun 9000".lines().for_each(|line| world.obey(line));
+    let (coordinator, member) = (node("1"), node("2"));
+    let (real, _) = world.machines[member.index()].as_ref().unwrap().node.status(world.now_ms).view.unwrap();
+    assert_eq!(real.coordinator(), Some(coordinator));
+    let namesake = View { members: real.members.without(NodeSet::of(node("3"))), ..real };
+    for (round, view, is_accepted) in [(98, real, true), (99, namesake, false)] {
+        let (incarnation, nonce) = (real.id.term.incarnation, world.machines[0].as_ref().unwrap().nonce);
+        let message = Message::Accept { round, proposal: Proposal { view, base: None } };
+        world.coming.clear();
+        world.step(member, Event::Frame { from: coordinator, incarnation, nonce, message: &message });
+        let accepts = |(.., coming): &(u64, NodeId, Coming)| match coming {
+            Coming::Frame { message, .. } => matches!(**message, Message::Accepted { .. }),
+            _ => false,
+        };
+        assert_eq!(world.coming.iter().any(accepts), is_accepted, "round {round}");
+    }
 }
