@@ -2,18 +2,10 @@
 
 use quorate_sim::{Fault, Options, Overrides, run};
 
-/// Runs seeds on a thread with a large stack, which unoptimised builds need. They were recorded without services.
-fn play(seeds: impl Iterator<Item = u64> + Send + 'static) {
-    let work = move || {
-        for seed in seeds {
-            let report = run(Options { services: 0, ..Options::draw(seed) });
-            assert!(report.violation.is_none(), "{report}");
-        }
-    };
-    let thread = std::thread::Builder::new().stack_size(64 << 20).spawn(work).unwrap();
-    if let Err(panic) = thread.join() {
-        std::panic::resume_unwind(panic);
-    }
+/// Plays a world on a thread with a large stack, which unoptimised builds need.
+fn holds(world: Options) {
+    let report = std::thread::Builder::new().stack_size(64 << 20).spawn(|| run(world)).unwrap().join().unwrap();
+    assert!(report.violation.is_none(), "{report}");
 }
 
 /// Each of these seeds revealed a bug in the core.
@@ -42,15 +34,14 @@ fn kept_seeds_hold() {
         (70008690, "a tie ended for two nodes of a side at once; they refused each other, and waited anew"),
         (90006928, "a restored coordinator reused a view's name, and its slot then called the wrong view active"),
     ];
-    play(KEPT.iter().map(|(seed, _)| *seed));
+    // They were recorded without services.
+    KEPT.iter().for_each(|(seed, _)| holds(Options { services: 0, ..Options::draw(*seed) }));
 }
 
 /// The path of the quorum disk led to a blank disk, whose only record was the slot that this node had just written.
 #[test]
 fn a_blank_disk_with_the_own_slot_is_not_the_quorum_disk() {
-    let work = || run(Options { data_disks: 2, services: 0, ..Options::draw(8300000017000003) });
-    let report = std::thread::Builder::new().stack_size(64 << 20).spawn(work).unwrap().join().unwrap();
-    assert!(report.violation.is_none(), "{report}");
+    holds(Options { data_disks: 2, services: 0, ..Options::draw(8300000017000003) });
 }
 
 /// The header is forged in all. The first disk has slots of two disks; the second is new, and has one slot of three; on
@@ -58,9 +49,7 @@ fn a_blank_disk_with_the_own_slot_is_not_the_quorum_disk() {
 #[test]
 fn a_disk_without_a_header_and_with_few_slots_is_formatted_again() {
     for seed in [50020305, 60008304, 90005739] {
-        let work = move || run(Options::draw(seed));
-        let report = std::thread::Builder::new().stack_size(64 << 20).spawn(work).unwrap().join().unwrap();
-        assert!(report.violation.is_none(), "{report}");
+        holds(Options::draw(seed));
     }
 }
 
@@ -70,17 +59,19 @@ fn two_restores_in_a_row_may_go_unnoticed() {
     use Fault::*;
     let faults = vec![Snapshot, CoordinatorCut, SplitQdiskNobody, Crash, QdiskUnplugged, PartialPartition];
     let world = Overrides { nodes: Some(4), seconds: Some(60), faults: Some(faults), ..Overrides::default() };
-    let work = move || run(world.options(92101339));
-    let report = std::thread::Builder::new().stack_size(64 << 20).spawn(work).unwrap().join().unwrap();
-    assert!(report.violation.is_none(), "{report}");
+    holds(world.options(92101339));
+}
+
+/// On a shared LUN a refused repair shows as well as a refused slot that the node has to register.
+#[test]
+fn a_node_registers_early_after_a_refused_repair() {
+    holds(Options::draw(93018565));
 }
 
 /// One configuration removes a paused node and a disk. The operator has to detach that disk from it.
 #[test]
 fn a_removed_machine_loses_the_removed_disks() {
-    let work = || run(Options::draw(70006232));
-    let report = std::thread::Builder::new().stack_size(64 << 20).spawn(work).unwrap().join().unwrap();
-    assert!(report.violation.is_none(), "{report}");
+    holds(Options::draw(70006232));
 }
 
 /// Each of these seeds revealed a bug in the core, in a world of two nodes whose disks change.
@@ -92,9 +83,6 @@ fn kept_seeds_with_a_spare_disk_hold() {
         (39112400, "a disk that could not be fenced restarted the others' drains, so its coordinator never yielded"),
     ];
     for (seed, _) in KEPT {
-        let work =
-            move || run(Overrides { nodes: Some(2), spare_disks: Some(1), ..Overrides::default() }.options(seed));
-        let report = std::thread::Builder::new().stack_size(64 << 20).spawn(work).unwrap().join().unwrap();
-        assert!(report.violation.is_none(), "{report}");
+        holds(Overrides { nodes: Some(2), spare_disks: Some(1), ..Overrides::default() }.options(seed));
     }
 }

@@ -75,19 +75,19 @@ impl Checker {
         }
     }
 
-    /// With the qdisk on the LUN of this disk, a node whose slot write was refused by a reservation may register before
+    /// With the qdisk on the LUN of this disk, a node whose write to it was refused by a reservation may register before
     /// a view admits it, unless it has recently seen a quorate node.
     fn may_register_early(&self, now: Micros, who: IncarnationId, disk: u8) -> bool {
         // `io_timeout_ms` runs by the node's clock, which may jump, so only 60 % of it are required here.
         let quiet = u64::from(self.settings.timing.io_timeout_ms) * 600;
         let Some(entry) = self.incarnations.get(&who) else { return false };
         let alone = entry.quorate_shown.is_none_or(|shown| now - shown > quiet);
-        self.settings.shares_lun && disk == 0 && entry.slot_refused && alone
+        self.settings.shares_lun && disk == 0 && entry.write_refused && alone
     }
 
-    /// A reservation refused the slot write of this incarnation.
-    pub fn slot_refused(&mut self, who: IncarnationId) {
-        self.incarnations.entry(who).or_default().slot_refused = true;
+    /// A reservation refused a write of this incarnation to the qdisk: its slot, or a repair.
+    pub fn write_refused(&mut self, who: IncarnationId) {
+        self.incarnations.entry(who).or_default().write_refused = true;
     }
 
     /// An incarnation receives the contents of the qdisk.

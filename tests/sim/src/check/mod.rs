@@ -76,8 +76,8 @@ pub struct IncarnationRecord {
     pub leaves: bool,
     /// A file system has withdrawn, and the agent knows it.
     pub abandoned: bool,
-    /// A reservation refused a write to the node's slot.
-    pub slot_refused: bool,
+    /// A reservation refused one of the node's writes to the qdisk.
+    pub write_refused: bool,
     /// When the node last saw evidence of a quorate node: a heartbeat, or a slot that had changed since the previous
     /// read.
     pub quorate_shown: Option<Micros>,

@@ -176,7 +176,7 @@ impl World {
                 }
                 None if refused => {
                     flight.refused = true;
-                    self.slot_write_refused(node, flight.boot, write.slot.is_some());
+                    self.write_refused(node, flight.boot);
                     false
                 }
                 None => self.begin_write(node, flight.boot, write, &mut flight.failed),
@@ -206,12 +206,12 @@ impl World {
         shared && !self.disks[0].target.lets_write(self.nexus_of(node, 0))
     }
 
-    fn slot_write_refused(&mut self, node: usize, boot: u32, slot: bool) {
+    fn write_refused(&mut self, node: usize, boot: u32) {
         self.log(|| format!("n{}: write to the qdisk refused by the reservation", node + 1));
         self.counters.slots_refused += 1;
-        if slot && self.machines[node].boot == boot {
+        if self.machines[node].boot == boot {
             let who = self.machines[node].incarnation_id();
-            self.checker.slot_refused(who);
+            self.checker.write_refused(who);
         }
     }
 
