@@ -75,7 +75,7 @@ impl Checker {
         }
     }
 
-    /// With the qdisk on the LUN of this disk, a node whose write to it was refused by a reservation may register before
+    /// With the qdisk on the LUN of this disk, a node whose write was refused by a reservation may register before
     /// a view admits it, unless it has recently seen a quorate node.
     fn may_register_early(&self, now: Micros, who: IncarnationId, disk: u8) -> bool {
         // `io_timeout_ms` runs by the node's clock, which may jump, so only 60 % of it are required here.
