@@ -1,19 +1,11 @@
-//! The core without I/O: a network, a quorum disk and a data disk in memory. Each case of tables/node.txt is a script
-//! and the resulting log of its nodes, with times in seconds. `REWRITE=1 cargo test --test it node::` regenerates the
-//! logs.
-//!
-//! `n2` is node 2, and `n2.3` the same node after its third boot. Views are numbered in the order in which a case first
-//! names them.
+//! The nodes, their network and their disks, and the commands of a script.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::fmt::Write;
-use std::hash::{DefaultHasher, Hash, Hasher};
 
 use quorate::base::trace::Ring;
-use quorate::base::{ClusterId, Incarnation, LockspaceName, NodeId, NodeSet, Nonce, PrKey, Proposal, View, ViewId};
-use quorate::cluster::event::SelfFence;
+use quorate::base::{Incarnation, LockspaceName, NodeId, NodeSet, Nonce, PrKey};
 use quorate::cluster::event::{Action, Actions, Boot, Op, Repair};
-use quorate::cluster::status::{TargetRefusal, Waiting};
 use quorate::cluster::trace::Trace;
 use quorate::cluster::{Event, Node, Settings};
 use quorate::config::Demand;
@@ -24,17 +16,19 @@ use quorate::scsi::target::{Access, Personality, Target};
 use quorate::scsi::{PrCommand, PrError, PrOutcome};
 use quorate::wire::Message;
 
+use super::names::{CLUSTER, Names};
+
 /// A frame in flight, or the result of a disk operation.
-enum Coming {
+pub enum Coming {
     Frame { from: NodeId, incarnation: Incarnation, nonce: Nonce, to_nonce: Nonce, message: Box<Message> },
     Written(Op, Result<(), DiskError>),
     Read(Op, Box<Image>),
     Pr(u8, Op, Box<PrOutcome>),
 }
 
-struct Machine {
-    node: Box<Node>,
-    nonce: Nonce,
+pub struct Machine {
+    pub node: Box<Node>,
+    pub nonce: Nonce,
     /// The nonces of the other nodes, as last heard. The incarnations follow.
     nonces: [Nonce; 64],
     incarnations: [Incarnation; 64],
@@ -44,11 +38,11 @@ struct Machine {
     waits_for: String,
 }
 
-struct World {
+pub struct World {
     settings: Settings,
     next: Option<Settings>,
-    now_ms: u64,
-    machines: Vec<Option<Machine>>,
+    pub now_ms: u64,
+    pub machines: Vec<Option<Machine>>,
     names: Names,
     /// The wall clocks of the nodes are not set.
     clockless: bool,
@@ -64,21 +58,20 @@ struct World {
     image: Box<Image>,
     qdisk_fails: bool,
     data_disk_hangs: bool,
-    coming: VecDeque<(u64, NodeId, Coming)>,
-    story: String,
+    pub coming: VecDeque<(u64, NodeId, Coming)>,
+    pub story: String,
 }
 
-const CLUSTER: ClusterId = ClusterId(0x63d2);
 const DISK_MS: u64 = 3;
 /// The interval at which a copied machine writes its slot.
 const COPY_MS: u64 = 500;
 
-fn node(id: &str) -> NodeId {
+pub fn node(id: &str) -> NodeId {
     NodeId::new(id.parse().unwrap()).unwrap()
 }
 
 impl World {
-    fn new(nodes: u8, qdisk: bool) -> World {
+    pub fn new(nodes: u8, qdisk: bool) -> World {
         let qdisk = qdisk.then_some("qdisk.img");
         let plan =
             Loopback { name: "node", id: CLUSTER.0, nodes, first_port: 17001, key: [1; 32], data: "data.img", qdisk };
@@ -123,7 +116,7 @@ impl World {
         });
     }
 
-    fn obey(&mut self, line: &str) {
+    pub fn obey(&mut self, line: &str) {
         let args: Vec<&str> = line.split_whitespace().collect();
         match args[..] {
             ["nodes", count] => *self = World::new(count.parse().unwrap(), false),
@@ -303,7 +296,7 @@ impl World {
         }
     }
 
-    fn step(&mut self, id: NodeId, event: Event<'_>) {
+    pub fn step(&mut self, id: NodeId, event: Event<'_>) {
         let Some(machine) = &mut self.machines[id.index()] else { return };
         let mut actions = Actions::new();
         machine.node.step(self.now_ms, event, &mut actions, &mut machine.log);
@@ -369,245 +362,5 @@ impl World {
             Action::Resource { .. } => unreachable!("these clusters have no services"),
             Action::SelfFence(_) | Action::Left(_) => self.machines[id.index()] = None,
         }
-    }
-}
-
-/// Short names for incarnations and views.
-#[derive(Default)]
-struct Names {
-    boots: BTreeMap<NodeId, u32>,
-    /// The number of the boot in which an incarnation began.
-    incarnations: BTreeMap<(NodeId, Incarnation), u32>,
-    views: Vec<ViewId>,
-}
-
-impl Names {
-    fn after_boot(node: NodeId, boot: u32) -> String {
-        if boot > 1 { format!("n{node}.{boot}") } else { format!("n{node}") }
-    }
-
-    /// The name of the node in its current boot.
-    fn latest(&self, node: NodeId) -> String {
-        Names::after_boot(node, self.boots[&node])
-    }
-
-    fn incarnation(&self, node: NodeId, incarnation: Incarnation) -> String {
-        Names::after_boot(node, self.incarnations[&(node, incarnation)])
-    }
-
-    fn key(&self, key: PrKey) -> String {
-        match key.owner(CLUSTER) {
-            Some((node, incarnation)) => self.incarnation(node, incarnation),
-            None => "another cluster".into(),
-        }
-    }
-
-    fn view(&mut self, id: ViewId) -> String {
-        let known = self.views.iter().position(|view| *view == id);
-        let index = known.unwrap_or_else(|| {
-            // Sequences grow from view to view, whoever proposes, so the numbers follow their order.
-            assert!(self.views.last().is_none_or(|last| last.sequence < id.sequence), "{id} after {:?}", self.views);
-            self.views.push(id);
-            self.views.len() - 1
-        });
-        format!("view {}", index + 1)
-    }
-
-    /// The text of an event of this node.
-    fn trace(&mut self, node: NodeId, trace: Trace) -> String {
-        match trace {
-            Trace::Started(incarnation) => {
-                self.incarnations.insert((node, incarnation), self.boots[&node]);
-                "starts".into()
-            }
-            Trace::PeerUp(peer, incarnation) => format!("hears {}", self.incarnation(peer, incarnation)),
-            Trace::PeerUnreachable(peer) => format!("no longer hears n{peer}"),
-            Trace::Silent { node, .. } => format!("hears n{node} again after a silence"),
-            Trace::Proposing(_) => "proposes".into(),
-            Trace::Committed(id, members) => format!("committed {}: {}", self.view(id), all(members)),
-            Trace::Activated(id, members) => format!("activated {}: {}", self.view(id), all(members)),
-            Trace::Abandoned(id) => format!("abandons {}", self.view(id)),
-            Trace::Evicting(victim, incarnation) => format!("evicts {}", self.incarnation(victim, incarnation)),
-            Trace::Announced { victims, .. } => format!("announced the eviction of {}", all(victims)),
-            Trace::Preempted { key, .. } => format!("preempted the key of {}", self.key(key)),
-            Trace::Proven(id) => format!("proved {}", self.view(id)),
-            Trace::Draining(wait) => format!("waits {} ms for queued writes", wait.left_ms),
-            Trace::CannotFence => "cannot prove the fence in time".into(),
-            Trace::Registered => "is registered".into(),
-            Trace::Reserved { .. } => "reserved the data disk".into(),
-            Trace::GateOpened(id) => format!("opens its gate in {}", self.view(id)),
-            Trace::Quorate => "has quorum".into(),
-            Trace::Inquorate { have, need } => format!("lost quorum: {have} of {need} votes"),
-            Trace::QdiskAwaitsKey => "needs a key for the quorum disk".into(),
-            Trace::QdiskUp => "uses the quorum disk".into(),
-            Trace::QdiskLost(error) => format!("cannot use the quorum disk: {}", disk_error(error)),
-            Trace::QdiskAdopted => "adopted the quorum disk".into(),
-            Trace::DataDiskError { error, .. } => format!("cannot use the data disk: {error}"),
-            Trace::TargetRefused { why, .. } => format!("refuses the data disk: {}", refusal(why)),
-            Trace::ForeignKey { .. } => "found the key of another cluster".into(),
-            Trace::OtherConfig(peer, config) => format!("ignores n{peer}, which runs configuration {}", config.version),
-            Trace::ConfigStaged(config) => format!("has configuration {} ready", config.version),
-            Trace::ConfigTaken(config) => format!("goes over to configuration {}", config.version),
-            Trace::ConfigMissing(config) => format!("lacks configuration {}", config.version),
-            Trace::Removed(config) => format!("was removed by configuration {}", config.version),
-            Trace::CloneNode(node) => format!("found another machine that runs as n{node}"),
-            Trace::PauseAnnounced(node, _) => format!("expects a pause of n{node}"),
-            Trace::Stalled { .. } => "stalled".into(),
-            Trace::FenceRequested(peer, incarnation) => {
-                format!("is requested to fence {}", self.incarnation(peer, incarnation))
-            }
-            Trace::FenceNotDone(peer) => format!("gives up fencing n{peer}"),
-            Trace::Leaving => "is requested to leave".into(),
-            Trace::Left(id) => format!("left by {}", self.view(id)),
-            Trace::Excluded(id) => format!("is excluded by {}", self.view(id)),
-            Trace::SelfFence(why) => format!("resets itself: {}", self_fence(why)),
-            other => unreachable!("no case has produced {other:?} yet: add a description for it"),
-        }
-    }
-
-    /// The text of what a node waits for.
-    fn waiting(&self, waiting: Waiting) -> String {
-        match waiting {
-            Waiting::Nothing => "nothing".into(),
-            Waiting::Startup => "the first reads and heartbeats".into(),
-            Waiting::Clock => "a clock, or the quorum disk".into(),
-            Waiting::Votes { have, need } => format!("votes: {have} of {need}"),
-            Waiting::Coordinator(node) => format!("n{node}, the coordinator"),
-            Waiting::Network(nodes) => format!("the network to {}", all(nodes)),
-            Waiting::Copy => "the end of another machine that runs as this node".into(),
-            Waiting::OtherConfig { node, theirs, ours } => {
-                format!("one configuration: n{node} runs {}, this node {}", theirs.version, ours.version)
-            }
-            Waiting::QdiskAdoption => "the adoption of the quorum disk".into(),
-            Waiting::SlotRefused => "access to its slot on the quorum disk".into(),
-            Waiting::Config(config) => format!("configuration {}", config.version),
-            Waiting::Removed(config) => format!("a configuration after {} that has it", config.version),
-            Waiting::DataDisk { .. } => "the data disk to answer".into(),
-            Waiting::TargetRefused { why, .. } => format!("another data disk: {}", refusal(why)),
-            Waiting::ForeignKey { .. } => "the removal of another cluster's key".into(),
-            Waiting::Fencing(victims) => format!("the fence of {}", all(victims)),
-            Waiting::Drain(wait) => format!("queued writes, {} ms more", wait.left_ms),
-            Waiting::LateRegister(victims) => format!("a late REGISTER of {}", all(victims)),
-            Waiting::Abort(victims) => format!("the last writes of {}", all(victims)),
-            Waiting::Watchdogs { victims, left_ms: None } => {
-                format!("the announcement of the eviction of {}", all(victims))
-            }
-            Waiting::Watchdogs { victims, left_ms: Some(_) } => format!("the watchdog of {}", all(victims)),
-            Waiting::EarlierKey { .. } => "another node to take over the reservation of its earlier key".into(),
-            Waiting::Acks(nodes) => format!("acknowledgements of {}", all(nodes)),
-            Waiting::Proof => "proof that only members can write".into(),
-            Waiting::Registering => "its registration".into(),
-            Waiting::JoinAnswer => "the coordinator's answer to its report".into(),
-        }
-    }
-}
-
-fn all(nodes: NodeSet) -> String {
-    let names: Vec<String> = nodes.iter().map(|node| format!("n{node}")).collect();
-    names.join(" ")
-}
-
-fn disk_error(error: DiskError) -> &'static str {
-    match error {
-        DiskError::Io => "I/O error",
-        DiskError::Stale => "not sent in time",
-        DiskError::Absent => "absent",
-        DiskError::Conflict => "reservation conflict",
-    }
-}
-
-fn refusal(why: TargetRefusal) -> &'static str {
-    match why {
-        TargetRefusal::NoPreemptAbort => "no PREEMPT AND ABORT",
-        TargetRefusal::OtherReservation(_) => "it has a reservation of another type",
-        TargetRefusal::NoPersistence => "registrations do not outlive a power loss",
-        TargetRefusal::NoReservations(_) => "no reservations",
-        TargetRefusal::SharedHostId => "another node has its host ID",
-        TargetRefusal::Multipath => "it belongs to dm-multipath",
-    }
-}
-
-fn self_fence(why: SelfFence) -> &'static str {
-    match why {
-        SelfFence::Evicted(_) => "evicted",
-        SelfFence::Excluded(_) => "excluded",
-        SelfFence::KeyGone { .. } => "its key is gone",
-        SelfFence::NexusLost { .. } => "its I_T nexus is gone",
-        SelfFence::RegisterUnknown { .. } => "the outcome of its REGISTER is unknown",
-        SelfFence::Clone => "another machine runs as this node",
-        SelfFence::Overtaken(_) => "a later incarnation is known",
-        SelfFence::DiskFault(_) => "a disk has failed under a service",
-        SelfFence::ServiceStuck(_) => "a service cannot be stopped",
-        SelfFence::JournalLeft(_) => "its journal has to be replayed",
-    }
-}
-
-#[test]
-fn golden_table() {
-    let path = "tests/data/tables/node.txt";
-    let table = std::fs::read_to_string(path).unwrap();
-    let mut fresh = String::new();
-    for case in table.split("\n\n").map(str::trim).filter(|case| !case.is_empty()) {
-        let script = case.split("\n----").next().unwrap_or_default();
-        let mut world = World::new(1, false);
-        script.lines().filter(|line| !line.starts_with('#')).for_each(|line| world.obey(line));
-        let _ = write!(fresh, "{script}\n----\n{}\n", world.story);
-    }
-    let fresh = format!("{}\n", fresh.trim_end());
-    if std::env::var_os("REWRITE").is_some() {
-        return std::fs::write(path, &fresh).unwrap();
-    }
-    assert!(table.trim_end() == fresh.trim_end(), "{path} differs; actual output:\n{fresh}");
-}
-
-fn hash(node: &Node) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    node.hash(&mut hasher);
-    hasher.finish()
-}
-
-/// A node has no state outside of its fields: nodes with the same inputs are equal, and a clone continues like the
-/// original.
-#[test]
-fn nodes_with_equal_inputs_are_equal() {
-    let script = "nodes 3 qdisk\nboot 1 2 3\nrun 9000\npause 1\nrun 9000\noff 2\nrun 9000\nboot 2\nrun 9000";
-    let (mut world, mut other) = (World::new(1, false), World::new(1, false));
-    for line in script.lines() {
-        world.obey(line);
-        other.obey(line);
-        for (one, other) in world.machines.iter().zip(&other.machines) {
-            let (Some(one), Some(other)) = (one, other) else { continue };
-            assert!(one.node == other.node, "after `{line}` two nodes that should be equal differ");
-            assert_eq!(hash(&one.node), hash(&other.node), "after `{line}`");
-        }
-    }
-    let mut copy = world.machines[2].as_ref().unwrap().node.clone();
-    let original = &mut world.machines[2].as_mut().unwrap().node;
-    let mut actions = [Actions::new(), Actions::new()];
-    original.step(world.now_ms + 1000, Event::Tick, &mut actions[0], &mut Ring::new());
-    assert!(*original != copy && hash(original) != hash(&copy), "a step changes a node");
-    copy.step(world.now_ms + 1000, Event::Tick, &mut actions[1], &mut Ring::new());
-    assert!(*original == copy && hash(original) == hash(&copy) && actions[0] == actions[1]);
-}
-
-/// An acceptance names the view only, so a coordinator that was restored from a snapshot would count it for its own.
-#[test]
-fn a_member_accepts_its_committed_view_again_but_no_namesake() {
-    let mut world = World::new(1, false);
-    "nodes 3\nboot 1 2 3\nrun 9000".lines().for_each(|line| world.obey(line));
-    let (coordinator, member) = (node("1"), node("2"));
-    let (real, _) = world.machines[member.index()].as_ref().unwrap().node.status(world.now_ms).view.unwrap();
-    assert_eq!(real.coordinator(), Some(coordinator));
-    let namesake = View { members: real.members.without(NodeSet::of(node("3"))), ..real };
-    for (round, view, is_accepted) in [(98, real, true), (99, namesake, false)] {
-        let (incarnation, nonce) = (real.id.term.incarnation, world.machines[0].as_ref().unwrap().nonce);
-        let message = Message::Accept { round, proposal: Proposal { view, base: None } };
-        world.coming.clear();
-        world.step(member, Event::Frame { from: coordinator, incarnation, nonce, message: &message });
-        let accepts = |(.., coming): &(u64, NodeId, Coming)| match coming {
-            Coming::Frame { message, .. } => matches!(**message, Message::Accepted { .. }),
-            _ => false,
-        };
-        assert_eq!(world.coming.iter().any(accepts), is_accepted, "round {round}");
     }
 }
