@@ -55,7 +55,8 @@ fn links_have_a_target() {
     let mut broken = Vec::new();
     for (path, text) in documents() {
         let text = prose(&text);
-        let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+        let between = |start, end| text.split(start).skip(1).filter_map(move |rest| rest.split(end).next());
+        let links = between("](", ')').chain(between("<img src=\"", '"'));
         for link in links.filter(|link| !link.contains("://")) {
             let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
             let target = if file.is_empty() { path.clone() } else { path.with_file_name(file) };
