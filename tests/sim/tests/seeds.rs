@@ -68,6 +68,12 @@ fn a_node_registers_early_after_a_refused_repair() {
     holds(Options::draw(93018565));
 }
 
+/// A REGISTER takes 4.5 s of its 5, and a pause that is too short to be noticed takes the rest.
+#[test]
+fn a_register_is_overdue_while_its_answer_is_unread() {
+    holds(Options::draw(93059127));
+}
+
 /// One configuration removes a paused node and a disk. The operator has to detach that disk from it.
 #[test]
 fn a_removed_machine_loses_the_removed_disks() {

@@ -127,6 +127,11 @@ impl Checker {
         }
     }
 
+    /// The answer came during a pause, and the node has not read it yet. For that node the command is still in flight.
+    pub fn answer_is_unread(&mut self, who: IncarnationId, disk: u8) {
+        self.register_state(who, disk).in_flight = true;
+    }
+
     /// An incarnation removes its own registration.
     pub fn unregister_sent(&mut self, who: IncarnationId, disk: u8) {
         self.register_state(who, disk).in_flight = true;

@@ -346,6 +346,11 @@ impl World {
         };
         let there: Vec<bool> = (0..self.disks.len()).map(is_there).collect();
         let ours: Vec<bool> = (0..self.disks.len()).map(|disk| self.works_on_all_paths(node, disk)).collect();
+        if let SelfFence::RegisterUnknown { disk } = why
+            && self.machines[node].inbox.iter().any(|input| matches!(input, Input::PrDone(of, ..) if *of == disk))
+        {
+            self.checker.answer_is_unread(who, disk);
+        }
         self.checker.self_fenced(self.now, who, why, |disk| there[usize::from(disk)], |disk| ours[usize::from(disk)]);
         match why {
             SelfFence::KeyGone { disk } | SelfFence::NexusLost { disk } | SelfFence::RegisterUnknown { disk }
