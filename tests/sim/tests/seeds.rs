@@ -74,6 +74,12 @@ fn a_register_is_overdue_while_its_answer_is_unread() {
     holds(Options::draw(93059127));
 }
 
+/// Two nodes boot from old images, which give them a quorum of their own. One is also in a view of the third node.
+#[test]
+fn the_acknowledgement_of_a_later_view_counts_for_an_earlier_one() {
+    holds(Options::draw(93067167));
+}
+
 /// One configuration removes a paused node and a disk. The operator has to detach that disk from it.
 #[test]
 fn a_removed_machine_loses_the_removed_disks() {

@@ -58,6 +58,8 @@ pub type IncarnationId = (NodeId, Incarnation);
 /// An incarnation, as observed from outside.
 #[derive(Debug, Clone, Default)]
 pub struct IncarnationRecord {
+    /// The latest view before which it reported having stopped all work.
+    pub acknowledged: Option<ViewId>,
     /// The boot of the machine in which the incarnation was chosen.
     pub boot: u32,
     /// An earlier boot chose the same number and registered with it.

@@ -30,8 +30,6 @@ pub struct Known {
     pub on_qdisk: bool,
     /// After that write, the proposer read the qdisk and found no higher term.
     pub qdisk_agrees: bool,
-    /// Members that reported having stopped the work of older views.
-    pub acknowledged: NodeSet,
     /// When a node first called the view committed.
     pub committed: Option<Micros>,
     /// When the coordinator last removed a key under this view.
@@ -89,7 +87,6 @@ impl Checker {
             on_qdisk: false,
             qdisk_agrees: false,
             fenced: 0,
-            acknowledged: view.coordinator().map_or(NodeSet::EMPTY, NodeSet::of),
             committed: None,
             active: None,
             abandoned: false,
@@ -314,10 +311,9 @@ impl Checker {
                 format!("node {} stopped the work of views older than {id}, which is not known to be committed", who.0);
             return self.fail("A4", now, text);
         }
-        if let Some(known) = self.views.get_mut(&id)
-            && known.view.has_member(who.0, who.1)
-        {
-            known.acknowledged.insert(who.0);
+        if self.views.get(&id).is_some_and(|known| known.view.has_member(who.0, who.1)) {
+            let record = self.incarnations.entry(who).or_default();
+            record.acknowledged = record.acknowledged.max(Some(id));
         }
     }
 
@@ -327,8 +323,10 @@ impl Checker {
         if self.views[&view.id].active.is_some() && self.views[&view.id].view == *view {
             return;
         }
-        let known = &self.views[&view.id];
-        let silent = view.members.without(known.acknowledged);
+        // A later view counts too. A member can be in one already if old images give a second quorum.
+        let acknowledged = |node| self.incarnations.get(&(node, view.incarnations.of(node)))?.acknowledged;
+        let is_silent = |node: &NodeId| Some(*node) != view.coordinator() && acknowledged(*node) < Some(view.id);
+        let silent: NodeSet = view.members.iter().filter(is_silent).collect();
         if !silent.is_empty() {
             self.fail(
                 "A4",
