@@ -226,11 +226,12 @@ impl<'a, M: Machines> Watch<'a, M> {
         Ok(self.lab.log_since(id, start)?.replace("\n    ", " "))
     }
 
-    /// Waits for this text on the console of a node. Returns the matching line.
+    /// Waits for this text on the console of a node. Returns the matching line, once that has ended.
     pub fn wait_for_line(&self, id: u8, text: &str, marks: &Marks, within: Duration) -> Result<String> {
         wait::until(&format!("`{text}` on the console of node {id}"), within, || {
             let printed = self.printed(id, marks)?;
-            Ok(printed.lines().find(|line| line.contains(text)).map(plain))
+            let (whole, _) = printed.rsplit_once('\n').unwrap_or_default();
+            Ok(whole.lines().find(|line| line.contains(text)).map(plain))
         })
     }
 
