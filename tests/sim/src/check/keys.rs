@@ -127,7 +127,7 @@ impl Checker {
         }
     }
 
-    /// The answer came during a pause, and the node has not read it yet. For that node the command is still in flight.
+    /// The answer to a REGISTER came during a pause, and is unread. For its node the command is still in flight.
     pub fn answer_is_unread(&mut self, who: IncarnationId, disk: u8) {
         self.register_state(who, disk).in_flight = true;
     }

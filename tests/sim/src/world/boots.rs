@@ -165,7 +165,7 @@ impl World {
             return self.kill(node, "its gate was open in this boot");
         }
         let machine = &mut self.machines[node];
-        (machine.qdisk_busy, machine.pr_busy) = (false, [false; _]);
+        (machine.qdisk_busy, machine.pr_busy, machine.last_register) = (false, [false; _], [None; _]);
         // The memory that a snapshot had restored has ended with the old agent.
         (machine.incarnation, machine.must_go) = (Incarnation::NONE, false);
         self.counters.agent_starts += 1;

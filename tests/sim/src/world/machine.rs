@@ -112,6 +112,8 @@ pub(super) struct Machine {
     /// Commands in flight in the driver: the qdisk, then one for each data disk.
     pub qdisk_busy: bool,
     pub pr_busy: [bool; DATA_DISKS_MAX],
+    /// For each disk, the last REGISTER that was sent to it.
+    pub last_register: [Option<Op>; DATA_DISKS_MAX],
     /// A directed test keeps the machine off.
     pub stays_off: bool,
     /// The boot id of the kernel.
@@ -233,6 +235,7 @@ impl Machine {
             well_since: 0,
             qdisk_busy: false,
             pr_busy: [false; _],
+            last_register: [None; _],
             stays_off: false,
             boot_id: 0,
             wall_off_s: 0,

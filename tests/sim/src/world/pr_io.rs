@@ -72,6 +72,7 @@ impl World {
         self.machines[node].pr_busy[usize::from(disk)] = true;
         self.checker.commands(self.now, who);
         if let PrCommand::Register { key, .. } = command {
+            self.machines[node].last_register[usize::from(disk)] = Some(op);
             self.checker.register_sent(self.now, who, disk, key);
             self.counters.registers += 1;
             self.counters.early_registers += u64::from(self.status(node).is_some_and(|status| {

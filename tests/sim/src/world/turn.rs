@@ -347,7 +347,11 @@ impl World {
         let there: Vec<bool> = (0..self.disks.len()).map(is_there).collect();
         let ours: Vec<bool> = (0..self.disks.len()).map(|disk| self.works_on_all_paths(node, disk)).collect();
         if let SelfFence::RegisterUnknown { disk } = why
-            && self.machines[node].inbox.iter().any(|input| matches!(input, Input::PrDone(of, ..) if *of == disk))
+            && let Some(sent) = self.machines[node].last_register[usize::from(disk)]
+            && self.machines[node]
+                .inbox
+                .iter()
+                .any(|it| matches!(it, Input::PrDone(of, op, _) if (*of, *op) == (disk, sent)))
         {
             self.checker.answer_is_unread(who, disk);
         }
