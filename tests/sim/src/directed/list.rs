@@ -331,6 +331,7 @@ macro_rules! each_directed_scenario {
             place_last_node_does_not_pause_after_a_crash,
             place_crashes_do_not_lengthen_a_pause,
             place_partly_started_service_moves_to_a_node_that_returns,
+            place_partly_started_service_stays_while_frozen,
             place_failed_start_keeps_the_earlier_resources,
             s2_stray_is_stopped_once_and_the_owner_never,
             s2_passing_finding_stops_nothing,

@@ -190,6 +190,22 @@ pub(super) fn place_partly_started_service_moves_to_a_node_that_returns() {
     arrives(&mut world, 3);
 }
 
+/// An administrator freezes a service that is only partly up to repair its files, so its mount must stay where it is.
+pub(super) fn place_partly_started_service_stays_while_frozen() {
+    for is_frozen in [false, true] {
+        let mut world = booting(Options::calm(3, true), &[web(&[2, 3])]);
+        world.add_defect(Defect::Fails(Start), set(&[2, 3]), ADDRESS, FOREVER);
+        wait(&mut world, 50 * S);
+        if is_frozen {
+            command(&mut world, Verb::Freeze, 0);
+        }
+        assert_eq!(world.holders_of(MOUNT), set(&[3]));
+        let unmounts = times(&world, Stop, MOUNT).len();
+        wait(&mut world, 600 * S);
+        assert_eq!(times(&world, Stop, MOUNT).len() == unmounts, is_frozen);
+    }
+}
+
 /// The only node restarts a daemon at once, however often it crashes.
 pub(super) fn place_last_node_does_not_pause_after_a_crash() {
     let mut world = running(&[web(&[2])]);
