@@ -91,8 +91,8 @@ const IN_VMS: &[(&str, When, &str)] = &[
     ("vm::nfs", Full, "nfs"),
     ("vm::services", Full, "services"),
     ("vm::services-postgres", Full, "services-postgres --minutes 5"),
-    ("vm::long-run-1", Full, "long-run --minutes 60 --seed 1"),
-    ("vm::long-run-2", Full, "long-run --minutes 60 --seed 2"),
+    ("vm::long-run-1", Full, "long-run --minutes 60 --seed 3"),
+    ("vm::long-run-2", Full, "long-run --minutes 60 --seed 4"),
     ("vm::race", Full, "race --rounds 1"),
 ];
 

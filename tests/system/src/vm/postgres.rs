@@ -52,6 +52,11 @@ pub fn numbers(server: SocketAddr) -> Result<Vec<u64>> {
     rows.iter().map(|row| Ok(row.parse()?)).collect()
 }
 
+/// The time at which the server has started, in its own words.
+pub fn start_time(server: SocketAddr) -> Result<String> {
+    Ok(Connection::open(server, TABLE_WITHIN)?.query("SELECT pg_postmaster_start_time()")?.concat())
+}
+
 /// A connection that speaks the simple query flow of PostgreSQL's protocol 3.0, without authentication.
 struct Connection(TcpStream);
 

@@ -112,6 +112,16 @@ impl Fault {
         matches!(self.kind, Kind::LongPause | Kind::Death | Kind::BothCables | Kind::LongPath).then_some(self.node)
     }
 
+    /// Whether the database has to run on through it, on whichever node.
+    pub fn is_harmless(&self) -> bool {
+        matches!(self.kind, Kind::ShortPause | Kind::OneCable | Kind::Clock | Kind::Disk)
+    }
+
+    /// Whether commands to a disk can fail on that node, whose health then asks for a reboot.
+    pub fn fails_disk_of(&self, id: u8) -> bool {
+        self.kind == Kind::Target || (matches!(self.kind, Kind::ShortPath | Kind::LongPath) && self.node == id)
+    }
+
     /// The sleeps are the durations of the faults.
     fn play(&self, lab: &Lab) -> Result<()> {
         let (node, ids) = (lab.node(self.node)?, [self.node]);

@@ -34,9 +34,16 @@ const FILES: [(&str, u32, &str); 3] = [
 ];
 /// A message of each kernel that boots.
 const BOOTS: &str = "Linux version ";
-/// No console may show these.
-const DAMAGE: [&str; 4] =
-    ["Journal recovery skipped", "filesystem consistency error", "invalid metadata block", "kernel BUG"];
+/// No console may show these, not even that of a node which may be reset.
+const DAMAGE: [&str; 7] = [
+    "Journal recovery skipped",
+    "filesystem consistency error",
+    "invalid metadata block",
+    "kernel BUG",
+    "Oops:",
+    "general protection fault",
+    "panicked at",
+];
 
 /// With four times as many requests the emulated processors were never idle, and a boot took five minutes.
 const ASK_EVERY: Duration = Duration::from_secs(2);
@@ -117,11 +124,11 @@ impl Stage<'_> {
     /// Injects faults, repairs them, and waits for the cluster. Returns the nodes that were reset without need.
     fn round(&self, story: &mut Story, faults: &[Fault]) -> Result<Vec<u8>> {
         let (since, marks) = (Instant::now(), NODES.map(|id| self.lab.log_length(id)));
+        let started = postgres::start_time(self.server)?;
         faults::play(self.lab, faults)?;
         self.wait_whole()?;
         let mut rebooted = Vec::new();
         for id in NODES {
-            // The health asks for this after a fault of a disk.
             let why = transcript::run_on(self.lab, [id].into_iter(), "chore needs_reboot", |_| ())?.concat();
             if !why.is_empty() {
                 story.did(format_args!("reboot node {id}: {why}"));
@@ -141,7 +148,8 @@ impl Stage<'_> {
             let is_victim = faults.iter().any(|fault| fault.victim() == Some(id));
             ensure!(is_victim || !printed.contains("Traceback"), "a lock or a write has failed on node {id}");
             let boots = printed.matches(BOOTS).count();
-            reset.extend(std::iter::repeat_n(id, boots.saturating_sub(rebooted.contains(&id).into())));
+            let is_excused = rebooted.contains(&id) && faults.iter().any(|fault| fault.fails_disk_of(id));
+            reset.extend(std::iter::repeat_n(id, boots.saturating_sub(is_excused.into())));
         }
         ensure!(faults.iter().filter_map(Fault::dead).all(|id| reset.contains(&id)), "a boot was not counted");
         let longest = |answers: Vec<Answer>| {
@@ -152,6 +160,10 @@ impl Stage<'_> {
             format!("gaps: GFS2 {on_gfs2:.0?}, PostgreSQL {on_database:.0?}; reset {reset:?}, rebooted {rebooted:?}");
         story.saw(&outcome);
         story.figure(outcome);
+        if postgres::start_time(self.server)? != started {
+            story.saw("PostgreSQL was restarted");
+            ensure!(!faults.iter().all(Fault::is_harmless), "NEEDLESS RESTART of PostgreSQL");
+        }
         // Each victim may be reset once.
         for victim in faults.iter().filter_map(Fault::victim) {
             reset.iter().position(|id| *id == victim).map(|index| reset.remove(index));
