@@ -2,6 +2,7 @@
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -59,10 +60,16 @@ impl Client {
     }
 
     /// The longest time between two answers, of which the second came after `since`.
-    pub fn longest_gap(&self, since: Instant) -> Duration {
+    pub fn longest_silence(&self, since: Instant) -> Range<Instant> {
         let answers = lock(&self.answers);
-        let pairs = answers.windows(2).filter(|pair| pair[1].answered > since);
-        pairs.map(|pair| pair[1].answered - pair[0].answered).max().unwrap_or_else(|| since.elapsed())
+        let silences = answers.windows(2).map(|pair| pair[0].answered..pair[1].answered);
+        silences.filter(|it| it.end > since).max_by_key(|it| it.end - it.start).unwrap_or(since..Instant::now())
+    }
+
+    /// The length of [`Client::longest_silence`].
+    pub fn longest_gap(&self, since: Instant) -> Duration {
+        let silence = self.longest_silence(since);
+        silence.end - silence.start
     }
 
     /// The requests that have succeeded, in the order of their answers.

@@ -44,6 +44,9 @@ pub struct Run {
     /// run only this trial of the scenario; can be repeated
     #[argh(option)]
     pub only: Vec<String>,
+    /// race only: give the web server only this fault, such as power-loss; can be repeated
+    #[argh(option, long = "fault")]
+    pub faults: Vec<String>,
     /// split, late-write, lio-queued, multipath, race, and the trials mount-race and blackout of gfs2:
     /// number of rounds (default: 10)
     #[argh(option, default = "10")]

@@ -3,6 +3,7 @@
 //!
 //! All are configured to tolerate a pause of three seconds. The shell scripts have what each stack needs typed.
 
+mod faults;
 mod stack;
 
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -13,6 +14,7 @@ use quorate_lab::splits::draw::Dice;
 use quorate_lab::story::Story;
 use quorate_lab::vm::lab::Lab;
 
+use self::faults::Fault;
 use self::stack::{Load, Stack};
 use super::client::{ASK_EVERY, Client};
 use super::ledger::{self, Ledger};
@@ -30,31 +32,9 @@ pub const TRIALS: [(&str, (Stack, Load)); 5] = [
     ("dlm-controld", (Stack::FenceScsi, Load::Gfs2)),
 ];
 
-#[derive(Clone, Copy, PartialEq)]
-enum Fault {
-    Move,
-    Pause,
-    PowerLoss,
-    Cable,
-    ColdStart,
-}
-
-impl Fault {
-    fn has_victim(self) -> bool {
-        !matches!(self, Fault::Move | Fault::ColdStart)
-    }
-}
-
-const FAULTS: [(&str, Fault); 5] = [
-    ("planned move", Fault::Move),
-    ("pause", Fault::Pause),
-    ("power loss", Fault::PowerLoss),
-    ("cable", Fault::Cable),
-    ("cold start", Fault::ColdStart),
-];
-
 /// Runs the selected trials. The last table has min / median / max of each fault.
 pub fn run(run: &Run, story: &mut Story) -> Result<()> {
+    let faults = faults::choose(&run.faults)?;
     for (name, (stack, load)) in TRIALS.into_iter().filter(|(name, _)| run.wants(name)) {
         story.trial(name, |story| {
             let mut lab = story.step(&format!("{name}: install Debian"), |_| stack.boot(run, load))?;
@@ -63,9 +43,9 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
             let [page, ledgers @ ..] = gateway.entrances;
             let done = lab.run(|lab| {
                 transcript::steps(story, lab, &include_str!("setup.txt").replace("@LOAD@", load.name()))?;
-                let race = Race { lab, name, rounds: run.rounds };
+                let race = Race { lab, name, rounds: run.rounds as usize };
                 match load {
-                    Load::Web => race.web(story, &Client::of_page(page)),
+                    Load::Web => race.web(story, &faults, &Client::of_page(page)),
                     Load::Gfs2 => race.gfs2(story, &Ledger::start(ledgers, ASK_EVERY, WRITE_WITHIN)),
                 }
             });
@@ -78,61 +58,81 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
 struct Race<'a> {
     lab: &'a Lab,
     name: &'a str,
-    rounds: u32,
+    rounds: usize,
 }
 
 impl Race<'_> {
-    /// The time without a page when a fault hits the owner of a web server.
-    fn web(&self, story: &mut Story, client: &Client) -> Result<()> {
-        FAULTS.into_iter().try_for_each(|(what, fault)| {
+    /// The time from a fault of a web server's owner until the page is back. For a move, the time without a page.
+    fn web(&self, story: &mut Story, faults: &[(&str, Fault)], client: &Client) -> Result<()> {
+        faults.iter().try_for_each(|&(what, fault)| {
             self.measure(story, what, |story, round| {
                 client.wait_answer()?;
-                let mut old = self.owner(&NODES)?;
-                // The nodes take turns, so that the victim is now and then the coordinator, or Pacemaker's DC.
-                if round > 0 && old != NODES[round % 3] && fault.has_victim() {
-                    self.ask(&[old], &format!("race move node{}", NODES[round % 3]))?;
+                let owner = self.owner(&NODES)?;
+                let target = if fault.has_victim() { self.victim(story, round, owner)? } else { owner };
+                if target != owner {
+                    self.ask(&[owner], &format!("race move node{target}"))?;
                     client.wait_answer()?;
-                    self.ask(&NODES, "race settle && sync")?;
-                    old = self.owner(&NODES)?;
+                    self.settle()?;
+                    ensure!(self.owner(&NODES)? == target, "the service has not stayed on node {target}");
                 }
-                let since = self.inject(fault, old)?;
+                let since = self.inject(round, fault, target)?;
                 client.wait_answer()?;
-                let gap = if fault == Fault::ColdStart { since.elapsed() } else { client.longest_gap(since) };
-                let alive = NODES.into_iter().filter(|id| *id != old || fault == Fault::ColdStart);
-                self.tell_steps(story, self.owner(&alive.collect::<Vec<_>>())?)?;
-                self.repair(fault, old).map(|()| gap)
+                let silence = client.longest_silence(since);
+                self.conclude(story, fault, target)?;
+                Ok(silence.end - if fault == Fault::Move { silence.start } else { since })
             })
         })
     }
 
-    /// The time without a write to a file that all nodes append to, when one of them loses power.
+    /// Checks where the service is after a fault, and brings the victim back.
+    fn conclude(&self, story: &Story, fault: Fault, target: u8) -> Result<()> {
+        if fault == Fault::Stutter {
+            // A fence would come only after the owner has answered again.
+            self.settle()?;
+        }
+        let survivors = survivors(fault, target);
+        let owner = self.owner(&survivors)?;
+        self.tell_steps(story, &survivors)?;
+        if fault != Fault::ColdStart {
+            self.ask(&survivors, "race is_same_boot")?;
+            ensure!((owner == target) == (fault == Fault::Stutter), "the service is on node {owner}");
+        }
+        fault.repair(self.lab, target)
+    }
+
+    /// All nodes append to one file. The time from the power loss of one until both others write again.
     fn gfs2(&self, story: &mut Story, ledger: &Ledger) -> Result<()> {
-        self.measure(story, "power loss", |story, round| {
-            let (victim, survivor) = (NODES[round % 3], NODES[(round + 1) % 3]);
-            transcript::wait_on(self.lab, NODES.into_iter(), "systemctl start ledger")?;
-            ledger.clients.iter().try_for_each(Client::wait_answer)?;
-            let since = self.inject(Fault::PowerLoss, victim)?;
+        let start_writers = || {
+            transcript::wait_on(self.lab, NODES.into_iter(), "mountpoint -q /storage && systemctl start ledger")?;
+            ledger.clients.iter().try_for_each(Client::wait_answer)
+        };
+        self.measure(story, "power-loss", |story, round| {
+            let (fault, victim) = (Fault::PowerLoss, self.victim(story, round, NODES[round % 3])?);
+            start_writers()?;
+            let (since, survivors) = (self.inject(round, fault, victim)?, survivors(fault, victim));
             // A survivor may write on for a moment, with locks that it has already.
-            transcript::wait_on(self.lab, [survivor].into_iter(), "race has_replayed")?;
-            ledger.clients[usize::from(survivor) - 1].wait_answer()?;
-            let gaps = history::outages(&ledger.answers(), since, Instant::now(), Duration::ZERO);
-            self.tell_steps(story, survivor)?;
-            self.repair(Fault::PowerLoss, victim).map(|()| gaps.into_iter().max().unwrap_or_default())
+            transcript::wait_on(self.lab, survivors[..1].iter().copied(), "race has_replayed")?;
+            let mut back = since;
+            for client in survivors.iter().map(|id| &ledger.clients[usize::from(*id) - 1]) {
+                client.wait_answer()?;
+                back = back.max(client.longest_silence(since).end);
+            }
+            // The writers would leave the victim no processor for its boot.
+            self.ask(&survivors, "race is_same_boot && systemctl stop ledger")?;
+            self.tell_steps(story, &survivors)?;
+            fault.repair(self.lab, victim).map(|()| back - since)
         })?;
+        start_writers()?;
         history::Verdict::of(&ledger.answers(), &ledger.numbers()?).result()
     }
 
-    /// Each round begins in a cluster that has nothing left to do.
     fn measure(&self, story: &mut Story, what: &str, round: impl Fn(&Story, usize) -> Result<Duration>) -> Result<()> {
         story.step(&format!("{}: {what}", self.name), |story| {
-            let (mut gaps, mut dice) = (Vec::new(), Dice::new(1));
-            for number in 0..self.rounds as usize {
-                transcript::wait_on(self.lab, NODES.into_iter(), "race is_ready")?;
-                self.ask(&NODES, "race settle && sync")?;
-                // Otherwise the fault would always come at the same point between two heartbeats.
-                std::thread::sleep(Duration::from_millis(dice.below(1000) as u64));
+            let mut gaps = Vec::new();
+            for number in 0..self.rounds {
+                self.settle()?;
                 gaps.push(round(story, number)?.as_secs_f64());
-                story.saw(format_args!("round {}: {:.1} s", number + 1, gaps[number]));
+                story.saw(format_args!("round {}: {:.2} s", number + 1, gaps[number]));
             }
             gaps.sort_by(f64::total_cmp);
             let last = gaps.len() - 1;
@@ -142,29 +142,28 @@ impl Race<'_> {
         })
     }
 
-    /// Returns the time of the fault. A move returns when the old owner has stopped.
-    fn inject(&self, fault: Fault, id: u8) -> Result<Instant> {
-        let (node, since) = (self.lab.node(id)?, Instant::now());
-        match fault {
-            Fault::Move => drop(self.ask(&[id], &format!("race move node{}", id % 3 + 1))?),
-            Fault::Pause => node.pause()?,
-            Fault::PowerLoss => node.kill(),
-            Fault::Cable => node.set_link(false)?,
-            Fault::ColdStart => {
-                self.lab.nodes().for_each(|(_, node)| node.kill());
-                self.lab.boot_nodes()?;
-            }
-        }
-        Ok(since)
+    /// Waits until the cluster is whole, and has nothing left to do.
+    fn settle(&self) -> Result<()> {
+        transcript::wait_on(self.lab, NODES.into_iter(), "race is_ready")?;
+        self.ask(&NODES, "race settle").map(drop)
     }
 
-    /// fence_scsi leaves the restart of its victim to the administrator, so all stacks get that help.
-    fn repair(&self, fault: Fault, id: u8) -> Result<()> {
-        if !fault.has_victim() {
-            return Ok(());
-        }
-        self.lab.node(id)?.kill();
-        self.lab.node(id)?.boot()
+    /// The loss of our coordinator, or of Pacemaker's DC, costs an election. That leader is one node in three, so it
+    /// is the victim of every third round. Plain turns would always hit the oldest node, which Pacemaker elects.
+    fn victim(&self, story: &Story, round: usize, preferred: u8) -> Result<u8> {
+        let leader: u8 = self.ask(&[preferred], "race leader")?.concat().parse().context("no node leads")?;
+        let member = if preferred == leader { leader % 3 + 1 } else { preferred };
+        let victim = if round % 3 == 1 { leader } else { member };
+        story.saw(format_args!("node {victim} is the victim, and node {leader} leads"));
+        Ok(victim)
+    }
+
+    /// Returns the time of the fault, which also gets a mark in the journal of each node.
+    fn inject(&self, round: usize, fault: Fault, id: u8) -> Result<Instant> {
+        // Otherwise the fault would always come at the same point between two heartbeats.
+        std::thread::sleep(Duration::from_millis(Dice::new(round as u64 + 1).below(1000) as u64));
+        self.ask(&NODES, "race mark")?;
+        fault.inject(self.lab, id)
     }
 
     /// The only one of these nodes whose kernel has the web server's file system.
@@ -177,12 +176,16 @@ impl Race<'_> {
         Ok(owner)
     }
 
-    /// Shows where the time has gone.
-    fn tell_steps(&self, story: &Story, id: u8) -> Result<()> {
-        self.ask(&[id], "race steps").map(|printed| story.saw(&printed[0]))
+    /// Shows where the time has gone, in seconds since the fault or the boot.
+    fn tell_steps(&self, story: &Story, ids: &[u8]) -> Result<()> {
+        self.ask(ids, "race steps").map(|printed| story.saw(printed.join("\n")))
     }
 
     fn ask(&self, ids: &[u8], command: &str) -> Result<Vec<String>> {
         transcript::run_on(self.lab, ids.iter().copied(), command, |_| ())
     }
+}
+
+fn survivors(fault: Fault, target: u8) -> Vec<u8> {
+    NODES.into_iter().filter(|id| *id != target || !fault.has_victim()).collect()
 }

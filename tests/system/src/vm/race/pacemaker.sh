@@ -39,10 +39,16 @@ start_load() {
 	done
 }
 
-# A move leaves a constraint behind.
+leader() {
+	crmadmin --dc_lookup | sed -n 's/.*node//p'
+}
+
+# A move leaves a constraint behind, whose removal starts the scheduler again.
 wait_idle() {
+	[ "$(hostname)" = node1 ] || return 0
 	crm_resource --wait
-	[ "$(hostname)" != node1 ] || ! grep -q '"web"' /root/load.xml || crm_resource --resource web --clear
+	! grep -q '"web"' /root/load.xml || crm_resource --resource web --clear
+	until crmadmin --status "node$(leader)" | grep -q S_IDLE; do sleep 1; done
 }
 
 move() {
@@ -53,5 +59,5 @@ move() {
 
 steps() {
 	membership='A processor failed|A new membership'
-	since_settled "$membership|Operation .*targeting|was terminated|Result of (start|stop)|fence (request|result)"
+	since_mark "$membership|Operation .*targeting|was terminated|Result of (start|stop)|fence (request|result)"
 }

@@ -28,6 +28,10 @@ move() {
 	quorate service move web "$1" --yes
 }
 
+leader() {
+	quorate view --json | python3 -c 'import json, sys; print(json.load(sys.stdin)["view"]["coordinator"])'
+}
+
 steps() {
-	since_settled 'quorate(\[[0-9]*\])?: '
+	since_mark ' quorate[][0-9]*: '
 }

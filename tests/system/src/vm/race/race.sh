@@ -24,17 +24,28 @@ has_replayed() {
 	dmesg | sed -n '/dlm: .*remove member/,$p' | grep -q 'gfs2.*recover generation.*done'
 }
 
-# Prints the lines of the journal since `settle` that match $1.
-since_settled() {
-	journalctl -b -o short-monotonic --no-hostname --since "@$(cat /run/settled 2>/dev/null || echo 0)" |
-		grep -E "$1|gfs2.*(Replaying|recover generation)" | sed 's/^\[ *\([0-9]*\...\)[0-9]*\] [^ ]*/\1/' |
-		cut -c 1-100 | tail -n 20
+mark() {
+	: >/run/same-boot
+	echo 'race: fault' >/dev/kmsg
+}
+
+is_same_boot() {
+	[ -e /run/same-boot ] || ! echo 'this node was reset without need'
+}
+
+# Prints the lines of the journal that match $1, with their seconds since the last mark, or since the boot.
+since_mark() {
+	journalctl -b -n 1000 -o short-monotonic | awk -v wanted="$1|gfs2.*(Replaying|recover generation)" '
+		{ sub(/^\[ */, "") }
+		/race: fault/ { zero = $1 + 0; lines = "" }
+		$0 ~ wanted { $1 = sprintf("%.2f", $1 - zero); $3 = ""; lines = lines substr($0, 1, 100) "\n" }
+		END { printf "%s", lines }'
 }
 
 settle() {
 	wait_idle
 	dmesg --clear
-	date +%s >/run/settled
+	sync
 }
 
 @STACK@
