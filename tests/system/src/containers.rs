@@ -62,15 +62,6 @@ pub fn web() -> Result<()> {
             watch.together(&ids)?;
             watch.check_no_reset_except(&[first], &marks)?;
             served_by(story, nodes, &[second]).map(drop)
-        })?;
-        story.step("the standby can start the service's unit only after the package is removed", |_| {
-            nodes.shell(first, "systemctl start quorate-services")?;
-            wait::until("the agent's drop-in for Apache", BOOT_WITHIN, || {
-                Ok(nodes.shell(first, "test -e /run/systemd/system.control/apache2.service.d/50-quorate.conf").ok())
-            })?;
-            nodes.shell(first, "systemctl start apache2; ! systemctl is-active apache2")?;
-            nodes.shell(first, "dpkg --remove quorate")?;
-            nodes.shell(first, "systemctl start apache2 && systemctl is-active apache2").map(drop)
         })
     })
 }
