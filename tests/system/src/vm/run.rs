@@ -44,7 +44,7 @@ pub struct Run {
     /// run only this trial of the scenario; can be repeated
     #[argh(option)]
     pub only: Vec<String>,
-    /// race only: give the web server only this fault, such as power-loss; can be repeated
+    /// race only: play only this fault, such as power-loss; can be repeated
     #[argh(option, long = "fault")]
     pub faults: Vec<String>,
     /// split, late-write, lio-queued, multipath, race, and the trials mount-race and blackout of gfs2:

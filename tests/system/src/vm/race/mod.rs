@@ -35,7 +35,8 @@ pub const TRIALS: [(&str, (Stack, Load)); 5] = [
 /// Runs the selected trials. The last table has min / median / max of each fault.
 pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     let faults = faults::choose(&run.faults)?;
-    for (name, (stack, load)) in TRIALS.into_iter().filter(|(name, _)| run.wants(name)) {
+    let has_fault = |load| load == Load::Web || faults.iter().any(|(_, fault)| *fault == Fault::PowerLoss);
+    for (name, (stack, load)) in TRIALS.into_iter().filter(|(name, (_, load))| run.wants(name) && has_fault(*load)) {
         story.trial(name, |story| {
             let mut lab = story.step(&format!("{name}: install Debian"), |_| stack.boot(run, load))?;
             let at = |host, port| SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, host), port);
@@ -44,6 +45,7 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
             let done = lab.run(|lab| {
                 transcript::steps(story, lab, &include_str!("setup.txt").replace("@LOAD@", load.name()))?;
                 let race = Race { lab, name, rounds: run.rounds as usize };
+                race.settle()?;
                 match load {
                     Load::Web => race.web(story, &faults, &Client::of_page(page)),
                     Load::Gfs2 => race.gfs2(story, &Ledger::start(ledgers, ASK_EVERY, WRITE_WITHIN)),
@@ -67,37 +69,37 @@ impl Race<'_> {
         faults.iter().try_for_each(|&(what, fault)| {
             self.measure(story, what, |story, round| {
                 client.wait_answer()?;
-                let owner = self.owner(&NODES)?;
+                let owner = self.owner()?;
                 let target = if fault.has_victim() { self.victim(story, round, owner)? } else { owner };
                 if target != owner {
                     self.ask(&[owner], &format!("race move node{target}"))?;
                     client.wait_answer()?;
                     self.settle()?;
-                    ensure!(self.owner(&NODES)? == target, "the service has not stayed on node {target}");
+                    ensure!(self.owner()? == target, "the service has not stayed on node {target}");
                 }
                 let since = self.inject(round, fault, target)?;
                 client.wait_answer()?;
-                let silence = client.longest_silence(since);
                 self.conclude(story, fault, target)?;
+                let owner = self.owner()?;
+                let is_in_place = fault == Fault::ColdStart || (owner == target) == (fault == Fault::Stutter);
+                ensure!(is_in_place, "the service is on node {owner}");
+                let silence = client.longest_silence(since);
                 Ok(silence.end - if fault == Fault::Move { silence.start } else { since })
             })
         })
     }
 
-    /// Checks where the service is after a fault, and brings the victim back.
+    /// Shows where the time has gone, and brings the victim back. No other node may have been reset by then.
     fn conclude(&self, story: &Story, fault: Fault, target: u8) -> Result<()> {
-        if fault == Fault::Stutter {
-            // A fence would come only after the owner has answered again.
-            self.settle()?;
-        }
         let survivors = survivors(fault, target);
-        let owner = self.owner(&survivors)?;
-        self.tell_steps(story, &survivors)?;
+        transcript::wait_on(self.lab, survivors.iter().copied(), "true")?;
+        story.saw(self.ask(&survivors, "race steps")?.join("\n"));
+        fault.repair(self.lab, target)?;
+        self.settle()?;
         if fault != Fault::ColdStart {
             self.ask(&survivors, "race is_same_boot")?;
-            ensure!((owner == target) == (fault == Fault::Stutter), "the service is on node {owner}");
         }
-        fault.repair(self.lab, target)
+        Ok(())
     }
 
     /// All nodes append to one file. The time from the power loss of one until both others write again.
@@ -118,9 +120,8 @@ impl Race<'_> {
                 back = back.max(client.longest_silence(since).end);
             }
             // The writers would leave the victim no processor for its boot.
-            self.ask(&survivors, "race is_same_boot && systemctl stop ledger")?;
-            self.tell_steps(story, &survivors)?;
-            fault.repair(self.lab, victim).map(|()| back - since)
+            self.ask(&survivors, "systemctl stop ledger")?;
+            self.conclude(story, fault, victim).map(|()| back - since)
         })?;
         start_writers()?;
         history::Verdict::of(&ledger.answers(), &ledger.numbers()?).result()
@@ -130,7 +131,6 @@ impl Race<'_> {
         story.step(&format!("{}: {what}", self.name), |story| {
             let mut gaps = Vec::new();
             for number in 0..self.rounds {
-                self.settle()?;
                 gaps.push(round(story, number)?.as_secs_f64());
                 story.saw(format_args!("round {}: {:.2} s", number + 1, gaps[number]));
             }
@@ -166,19 +166,13 @@ impl Race<'_> {
         fault.inject(self.lab, id)
     }
 
-    /// The only one of these nodes whose kernel has the web server's file system.
-    fn owner(&self, among: &[u8]) -> Result<u8> {
-        transcript::wait_on(self.lab, among.iter().copied(), "true")?;
-        let mounts = self.ask(among, "echo /sys/fs/ext4/*")?;
-        let mut owners = among.iter().zip(mounts).filter(|(_, mounts)| mounts.contains("dm-")).map(|(id, _)| *id);
-        let owner = owners.next().with_context(|| format!("none of the nodes {among:?} has the service"))?;
-        ensure!(owners.next().is_none(), "TWO MOUNTS among the nodes {among:?}");
+    /// The only node whose kernel has the web server's file system.
+    fn owner(&self) -> Result<u8> {
+        let mounts = self.ask(&NODES, "echo /sys/fs/ext4/*")?;
+        let mut owners = NODES.into_iter().zip(mounts).filter(|(_, mounts)| mounts.contains("dm-")).map(|(id, _)| id);
+        let owner = owners.next().context("no node has the service")?;
+        ensure!(owners.next().is_none(), "TWO MOUNTS");
         Ok(owner)
-    }
-
-    /// Shows where the time has gone, in seconds since the fault or the boot.
-    fn tell_steps(&self, story: &Story, ids: &[u8]) -> Result<()> {
-        self.ask(ids, "race steps").map(|printed| story.saw(printed.join("\n")))
     }
 
     fn ask(&self, ids: &[u8], command: &str) -> Result<Vec<String>> {
