@@ -112,9 +112,13 @@ impl Fault {
         matches!(self.kind, Kind::LongPause | Kind::Death | Kind::BothCables | Kind::LongPath).then_some(self.node)
     }
 
-    /// Whether the database has to run on through it, on whichever node.
-    pub fn is_harmless(&self) -> bool {
-        matches!(self.kind, Kind::ShortPause | Kind::OneCable | Kind::Clock | Kind::Disk)
+    /// Whether a service on that node has to run on through it.
+    pub fn spares(&self, owner: u8) -> bool {
+        match self.kind {
+            Kind::ShortPause | Kind::OneCable | Kind::Clock | Kind::Disk => true,
+            Kind::LongPause | Kind::Death | Kind::BothCables | Kind::ShortPath | Kind::LongPath => self.node != owner,
+            Kind::Switch | Kind::Upgrade | Kind::Target => false,
+        }
     }
 
     /// Whether commands to a disk can fail on that node, whose health then asks for a reboot.

@@ -8,7 +8,7 @@ mod faults;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use quorate_lab::machines::Machines;
 use quorate_lab::splits::draw::Dice;
 use quorate_lab::story::Story;
@@ -124,7 +124,7 @@ impl Stage<'_> {
     /// Injects faults, repairs them, and waits for the cluster. Returns the nodes that were reset without need.
     fn round(&self, story: &mut Story, faults: &[Fault]) -> Result<Vec<u8>> {
         let (since, marks) = (Instant::now(), NODES.map(|id| self.lab.log_length(id)));
-        let started = postgres::start_time(self.server)?;
+        let (owner, started) = (self.owner()?, postgres::start_time(self.server)?);
         faults::play(self.lab, faults)?;
         self.wait_whole()?;
         let mut rebooted = Vec::new();
@@ -161,14 +161,21 @@ impl Stage<'_> {
         story.saw(&outcome);
         story.figure(outcome);
         if postgres::start_time(self.server)? != started {
-            story.saw("PostgreSQL was restarted");
-            ensure!(!faults.iter().all(Fault::is_harmless), "NEEDLESS RESTART of PostgreSQL");
+            story.saw(format_args!("PostgreSQL ran on node {owner}, and was restarted"));
+            ensure!(!faults.iter().all(|fault| fault.spares(owner)), "NEEDLESS RESTART of PostgreSQL");
         }
         // Each victim may be reset once.
         for victim in faults.iter().filter_map(Fault::victim) {
             reset.iter().position(|id| *id == victim).map(|index| reset.remove(index));
         }
         Ok(reset)
+    }
+
+    /// The node that has the database's file system.
+    fn owner(&self) -> Result<u8> {
+        let mounts = transcript::run_on(self.lab, NODES.into_iter(), "findmnt /var/lib/postgresql || true", |_| ())?;
+        let owner = NODES.into_iter().zip(mounts).find_map(|(id, mount)| (!mount.is_empty()).then_some(id));
+        owner.context("no node has the database")
     }
 
     /// Waits until all nodes are members and serve their clients. Nobody helps them.
