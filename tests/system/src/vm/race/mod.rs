@@ -69,20 +69,21 @@ impl Race<'_> {
         faults.iter().try_for_each(|&(what, fault)| {
             self.measure(story, what, |story, round| {
                 client.wait_answer()?;
-                let owner = self.owner()?;
+                let owner = self.owner(&NODES)?;
                 let target = if fault.has_victim() { self.victim(story, round, owner)? } else { owner };
                 if target != owner {
                     self.ask(&[owner], &format!("race move node{target}"))?;
                     client.wait_answer()?;
                     self.settle()?;
-                    ensure!(self.owner()? == target, "the service has not stayed on node {target}");
+                    ensure!(self.owner(&NODES)? == target, "the service has not stayed on node {target}");
                 }
                 let since = self.inject(round, fault, target)?;
                 client.wait_answer()?;
+                let owner = self.owner(&survivors(fault, target))?;
                 self.conclude(story, fault, target)?;
-                let owner = self.owner()?;
-                let is_in_place = fault == Fault::ColdStart || (owner == target) == (fault == Fault::Stutter);
-                ensure!(is_in_place, "the service is on node {owner}");
+                let later = self.owner(&NODES)?;
+                let is_in_place = owner == later && (owner == target) == (fault == Fault::Stutter);
+                ensure!(is_in_place || fault == Fault::ColdStart, "the service was on node {owner}, and is on {later}");
                 let silence = client.longest_silence(since);
                 Ok(silence.end - if fault == Fault::Move { silence.start } else { since })
             })
@@ -92,7 +93,6 @@ impl Race<'_> {
     /// Shows where the time has gone, and brings the victim back. No other node may have been reset by then.
     fn conclude(&self, story: &Story, fault: Fault, target: u8) -> Result<()> {
         let survivors = survivors(fault, target);
-        transcript::wait_on(self.lab, survivors.iter().copied(), "true")?;
         story.saw(self.ask(&survivors, "race steps")?.join("\n"));
         fault.repair(self.lab, target)?;
         self.settle()?;
@@ -166,10 +166,12 @@ impl Race<'_> {
         fault.inject(self.lab, id)
     }
 
-    /// The only node whose kernel has the web server's file system.
-    fn owner(&self) -> Result<u8> {
-        let mounts = self.ask(&NODES, "echo /sys/fs/ext4/*")?;
-        let mut owners = NODES.into_iter().zip(mounts).filter(|(_, mounts)| mounts.contains("dm-")).map(|(id, _)| id);
+    /// The only one of these nodes whose kernel has the web server's file system.
+    fn owner(&self, among: &[u8]) -> Result<u8> {
+        // After a cold start the page can be back before all nodes have a shell.
+        transcript::wait_on(self.lab, among.iter().copied(), "true")?;
+        let mounts = self.ask(among, "echo /sys/fs/ext4/*")?;
+        let mut owners = among.iter().zip(mounts).filter(|(_, mounts)| mounts.contains("dm-")).map(|(id, _)| *id);
         let owner = owners.next().context("no node has the service")?;
         ensure!(owners.next().is_none(), "TWO MOUNTS");
         Ok(owner)
