@@ -129,6 +129,12 @@ impl Host {
         self.await_paths(2)
     }
 
+    /// Waits until both paths of a LUN that is gone at the target have failed.
+    pub fn await_dead_lun(&self) -> Result<()> {
+        self.luns.set(self.luns.get() - 1);
+        self.await_paths(2)
+    }
+
     pub fn start_agent(&self) -> Result<()> {
         self.started.set(self.mark());
         self.run("start_agent").map(drop)

@@ -72,13 +72,14 @@ pub fn run(run: &Run, story: &mut Story, layout: Layout) -> Result<()> {
     let config = Config::load("two-node")?.with_writer()?;
     let (config, _) = run.target.suit(config.with_data_device(&data).with_qdisk_device(&qdisk));
     target.qdisk.in_file(&files.file("qdisk.partition"), |file| config.format_qdisk(file, &["--adopt"]))?;
-    let more = config.clone().with_second_disk(&format!("lun:{NEW_LUN}")).later(1);
-    let configs = [("config", config.clone()), ("more", more), ("fewer", config.later(2))];
+    let more = |versions| config.clone().with_second_disk(&format!("lun:{NEW_LUN}")).later(versions);
+    let configs =
+        [("config", config.clone()), ("more", more(1)), ("fewer", config.clone().later(2)), ("again", more(3))];
     let initrd = host::image(&place, &target, &configs)?;
     let _switch = Switch::start(&files, &[1, 2])?;
     let hosts = [Host::boot(1, &place, &target, &initrd)?, Host::boot(2, &place, &target, &initrd)?];
     let done = rounds(story, &hosts, run.rounds, layout).and_then(|()| match target.lio() {
-        Ok(lio) => new_disk(story, &hosts, &lio),
+        Ok(lio) => new_disk(story, &hosts, &lio).and_then(|()| dead_disk(story, &hosts, &lio)),
         // The others cannot export a further LUN.
         Err(_) => Ok(()),
     });
@@ -151,6 +152,28 @@ fn new_disk(story: &mut Story, hosts: &[Host; 2], lio: &Lio<'_>) -> Result<()> {
         survivor.run(&format!("until quorate pr keys lun:{NEW_LUN} | grep 'NO registered'; do sleep 0.5; done"))?;
         mend(hosts)
     })
+}
+
+/// No fence covers a disk that is given up, so a write that waits in its map must fail before a path can come back.
+fn dead_disk(story: &mut Story, hosts: &[Host; 2], lio: &Lio<'_>) -> Result<()> {
+    let [survivor, victim] = hosts;
+    let on_both = |line: &str| hosts.iter().try_for_each(|host| host.run(line).map(drop));
+    story.step("the LUN is added again and dies, and writes wait in its maps", |_| {
+        survivor.run("quorate config apply /etc/quorate/again --yes")?;
+        lio.shell(&format!("remove_lun {NEW_LUN}"))?;
+        hosts.iter().try_for_each(Host::await_dead_lun)?;
+        on_both(&format!("queue_write {NEW_LUN}"))
+    })?;
+    story.step("it is given up: its paths are deleted, and those writes fail", |story| {
+        on_both("[ ! -e /run/write-status ]")?;
+        // It is refused until the disk has failed on both nodes.
+        story.saw(survivor.run("until quorate give-up 2 --yes; do sleep 1; done")?);
+        on_both("until [ -s /run/write-status ]; do sleep 0.5; done; grep -x 1 /run/write-status")?;
+        on_both(&format!("! ls -d /sys/class/scsi_disk/*:{NEW_LUN}"))?;
+        on_both("map_queues $data_lun")?;
+        mend(hosts)
+    })?;
+    story.step("a node is fenced without that disk", |story| fence(story, survivor, victim, 1, Fault::Cut))
 }
 
 /// Ends all faults, and waits until all paths carry writes.

@@ -76,3 +76,12 @@ write_through_each_path() {
         ! dd if=/tmp/block of="$path" bs=4096 oflag=direct || return 1
     done
 }
+# The name of the map of a LUN that still has a path, working or not.
+map_of() { cat /sys/class/scsi_disk/*:"$1"/device/block/*/holders/*/dm/name | head -n 1; }
+map_queues() { dmsetup table "$(map_of "$1")" | grep queue_if_no_path; }
+# Returns when a write waits in the map of a dead LUN. Its exit code goes to /run/write-status.
+queue_write() {
+    map_queues "$1" || return 1
+    (dd if=/dev/zero of="/dev/mapper/$(map_of "$1")" bs=4096 count=1 oflag=direct; echo $? >/run/write-status) 2>/dev/ttyS1 &
+    until grep -qs '^State:.D' "/proc/$(pidof dd)/status"; do sleep 0.5; done
+}
