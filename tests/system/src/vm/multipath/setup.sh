@@ -82,6 +82,9 @@ map_queues() { dmsetup table "$(map_of "$1")" | grep queue_if_no_path; }
 # Returns when a write waits in the map of a dead LUN. Its exit code goes to /run/write-status.
 queue_write() {
     map_queues "$1" || return 1
-    (dd if=/dev/zero of="/dev/mapper/$(map_of "$1")" bs=4096 count=1 oflag=direct; echo $? >/run/write-status) 2>/dev/ttyS1 &
+    {
+        dd if=/dev/zero of="/dev/mapper/$(map_of "$1")" bs=4096 count=1 oflag=direct 2>/dev/ttyS1
+        echo $? >/run/write-status
+    } &
     until grep -qs '^State:.D' "/proc/$(pidof dd)/status"; do sleep 0.5; done
 }
