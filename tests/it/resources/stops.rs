@@ -220,6 +220,40 @@ fn a_daemon_that_was_found_is_not_forgotten_when_its_script_breaks() {
     });
 }
 
+/// Rule S8.
+#[test]
+fn service_forget_replaces_only_the_word_of_a_script_that_has_failed_to_stop() {
+    isolated(|| {
+        let mut daemon = Daemon::new("web");
+        daemon.escape();
+        daemon.start();
+        daemon.break_script();
+        // The first stop is the script's chance. An exclusive resource needs a proof, whatever the operator says.
+        for (is_forgotten, exclusive, want) in [
+            (true, false, Failed(Exit(2))),
+            (false, false, Failed(Exit(2))),
+            (true, true, Failed(Exit(2))),
+            (true, false, Done),
+        ] {
+            (daemon.rig.task.is_forgotten, daemon.rig.task.exclusive) = (is_forgotten, exclusive);
+            daemon.rig.expect(Stop, want);
+        }
+    });
+}
+
+#[test]
+fn service_forget_leaves_no_process_in_the_cgroup() {
+    isolated(|| {
+        let mut daemon = Daemon::new("web");
+        daemon.start();
+        daemon.break_script();
+        daemon.rig.memory.update(|memory| Memory { stop_tried: true, ..memory });
+        daemon.rig.task.is_forgotten = true;
+        daemon.rig.expect(Stop, Done);
+        assert_eq!(daemon.count(), 0);
+    });
+}
+
 #[test]
 fn the_daemon_of_an_earlier_agent_is_found_without_its_script() {
     isolated(|| {

@@ -184,6 +184,9 @@ fn a_failed_start_of_such_a_unit_may_have_left_a_daemon_that_no_mount_stops() {
             rig.expect(Start, Failed(NotRunning));
             rig.expect(Stop, stop);
         }
+        // With `service forget` the operator says that there is none.
+        rig.task.is_forgotten = true;
+        rig.expect(Stop, Done);
     });
 }
 
