@@ -121,6 +121,20 @@ fn a_daemon_that_may_have_begun_before_its_mount_is_stopped_by_the_start() {
 }
 
 #[test]
+fn a_start_behind_a_mount_needs_no_good_stop_of_a_dead_daemon_or_a_trusted_script() {
+    isolated(|| {
+        for (trust_stop, status, calls) in [(false, 1, "start"), (true, 0, "stop\nstart")] {
+            sh(": >/run/calls");
+            script("/run/init", &format!("[ $1 != status ] || exit {status}; echo $1 >>/run/calls; [ $1 = start ]"));
+            let mut rig = Rig::new(Kind::Program(text("/run/init")));
+            (rig.task.requires_a_mount, rig.task.trust_stop) = (true, trust_stop);
+            rig.expect(Start, Done);
+            assert_eq!(read("/run/calls"), calls);
+        }
+    });
+}
+
+#[test]
 fn a_stray_that_outlives_a_successful_stop_is_left_alone_unless_it_could_do_harm() {
     isolated(|| {
         for (stop_code, change, want) in [
@@ -137,6 +151,15 @@ fn a_stray_that_outlives_a_successful_stop_is_left_alone_unless_it_could_do_harm
             rig.limit_ms = 300;
             rig.expect(Stop, want);
         }
+    });
+}
+
+#[test]
+fn a_check_asks_a_healthy_daemon_once() {
+    isolated(|| {
+        script("/run/init", "echo $1 >>/run/calls");
+        Rig::new(Kind::Program(text("/run/init"))).expect(Check, Done);
+        assert_eq!(read("/run/calls"), "status");
     });
 }
 

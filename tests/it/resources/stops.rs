@@ -254,6 +254,19 @@ fn service_forget_leaves_no_process_in_the_cgroup() {
     });
 }
 
+/// A stop that was called off has timed out or failed. Neither is a reason to kill the daemon of the next start.
+#[test]
+fn after_a_new_start_the_script_gets_to_stop_its_daemon_again() {
+    isolated(|| {
+        let mut daemon = Daemon::new("web");
+        daemon.rig.memory.set(Memory { stop_interrupted: true, stop_tried: true, ..Memory::default() });
+        daemon.on("stop", &format!("{STATUS_TRUE}; touch /run/was-alive; {STOP_WORKS}")).start();
+        daemon.rig.task.is_forgotten = true;
+        daemon.rig.expect(Stop, Done);
+        assert!(exists("/run/was-alive"));
+    });
+}
+
 #[test]
 fn the_daemon_of_an_earlier_agent_is_found_without_its_script() {
     isolated(|| {

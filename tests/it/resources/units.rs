@@ -1,7 +1,7 @@
 //! systemd units. A script stands in for systemctl, with real processes and cgroups; the VMs have the real one.
 
 use quorate::agent::services::Resources;
-use quorate::base::service::Fault::{Busy, Errno, Exit, Misconfigured, NotInstalled, NotRunning};
+use quorate::base::service::Fault::{Busy, Errno, Exit, Inactive, Misconfigured, NotInstalled, NotRunning, Upgrading};
 use quorate::base::service::Operation::{Check, Probe, Start, Stop};
 use quorate::base::service::Outcome::{Done, Failed, Found};
 use quorate::cluster::services::Supervised;
@@ -12,6 +12,7 @@ use quorate::resource::unit::Unit;
 
 use super::agent::{configure, resource, service};
 use super::rig::{Background, Rig, exists, isolated, own_cgroup, read, script, sh, text};
+use super::upgrades;
 use crate::support::lab::Lab;
 use crate::support::process::wait_until;
 
@@ -218,6 +219,21 @@ fn a_check_waits_for_the_restart_of_an_admin() {
 }
 
 #[test]
+fn only_a_unit_that_ran_and_was_stopped_cleanly_waits_for_an_upgrade() {
+    isolated(|| {
+        let rig = web();
+        sh("mount -t tmpfs none /var/lib/dpkg");
+        let _lock = upgrades::install("dpkg", "own");
+        for (operation, result, fault) in
+            [(Start, "success", NotRunning), (Check, "signal", NotRunning), (Check, "success", Upgrading)]
+        {
+            sh(&format!("printf 'ActiveState=inactive\\nResult={result}\\n' >/run/web.service.more"));
+            rig.expect(operation, Failed(fault));
+        }
+    });
+}
+
+#[test]
 fn the_units_of_the_configuration_have_a_drop_in() {
     isolated(|| {
         let is_guarded = |unit| {
@@ -251,6 +267,23 @@ fn the_units_of_the_configuration_have_a_drop_in() {
     });
 }
 
+/// Rule S10.
+#[test]
+fn a_required_unit_must_be_active_and_is_only_looked_at() {
+    isolated(|| {
+        let mut rig = web();
+        rig.task.kind = Kind::Requires(Required::Unit(text("web.service")));
+        for (state, want) in [("inactive", Failed(Inactive)), ("activating", Failed(Inactive)), ("active", Done)] {
+            sh(&format!("echo {state} >/run/web.service.state"));
+            for operation in [Probe, Start, Check] {
+                rig.expect(operation, want);
+            }
+            rig.expect(Stop, Done);
+        }
+        assert!(read("/run/calls").lines().all(|call| call.starts_with("show ")));
+    });
+}
+
 #[test]
 fn a_required_mount_is_ordered_before_the_services_only_after_the_boot() {
     isolated(|| {
@@ -268,14 +301,15 @@ fn a_required_mount_is_ordered_before_the_services_only_after_the_boot() {
 #[test]
 fn systemd_cannot_mount_the_file_system_of_a_service() {
     isolated(|| {
-        let (device, directory, none) = (text("/dev/sdb"), text("/srv/db"), text(""));
+        let (device, directory, none) = (text("/dev/sdb"), text("/.srv/db-1.0"), text(""));
         let mount = Kind::Mount { device, directory, file_system: text(""), options: text(""), remove: none };
         let agent =
             Kind::Agent { agent: text("heartbeat:Filesystem"), name: text(""), parameters: text("directory=/w") };
         let mut cluster = Lab::new("resources", 1, |_| ()).cluster.clone();
         configure(&mut cluster, &service(&[mount, agent].map(resource)));
         Resources::new(&cluster, cluster.nodes[0].id, false);
-        for unit in ["srv-db.mount", "srv-db.automount", "w.mount"] {
+        // These names are those of `systemd-escape --path`.
+        for unit in [r"\x2esrv-db\x2d1.0.mount", r"\x2esrv-db\x2d1.0.automount", "w.mount"] {
             assert!(
                 read(&format!("/run/systemd/system.control/{unit}.d/50-quorate.conf")).contains("ConditionPathExists")
             );

@@ -33,7 +33,7 @@ fn end_daemon() {
 }
 
 /// Takes the lock under the name of this program, and marks one of the two packages as unfinished.
-fn install(installer: &str, unfinished: &str) -> File {
+pub fn install(installer: &str, unfinished: &str) -> File {
     let entry = |name| {
         let state = if name == unfinished { "half-configured" } else { "installed" };
         format!("Package: {name}\nStatus: install ok {state}\nArchitecture: all\nVersion: 1\n\n")
