@@ -46,7 +46,10 @@ fn no_earlier_resource_will_provide_a_program_of_the_system() {
         let mut rig = Rig::new(Kind::Program(text("/usr/local/sbin/init")));
         rig.task.dependent = true;
         rig.expect(Probe, Failed(NotInstalled));
-        sh("ln -s /srv/shared/init /usr/local/sbin/init");
+        // Nor will one make it executable.
+        sh("touch /usr/local/sbin/init");
+        rig.expect(Probe, Failed(NotInstalled));
+        sh("ln -sf /srv/shared/init /usr/local/sbin/init");
         rig.expect(Probe, Done);
     });
 }
