@@ -23,6 +23,9 @@ printf '127.0.0.1 localhost\n10.0.0.1 node1\n10.0.0.2 node2\n10.0.0.3 node3\n' >
 mkdir /storage
 update-initramfs -u
 ";
+/// Makes fence_scsi send a PREEMPT, as quorate does on LIO. Its PREEMPT AND ABORT can hang the target if the victim
+/// holds the reservation while commands are in progress: see docs/guide/targets.md.
+const PLAIN_PREEMPT: &str = "grep -qe '-o -A' /usr/sbin/fence_scsi && sed -i 's/-o -A/-o -P/' /usr/sbin/fence_scsi";
 const EXAMPLE: &str = "two-node-web";
 const THIRD_NODE: &str =
     "[[node]]\nid = 3\nname = \"node3\"\naddresses = [\"10.0.0.3/24\"]\nmac = \"52:54:00:00:00:03\"\n";
@@ -96,6 +99,9 @@ impl Stack {
             let network =
                 format!("[Match]\nMACAddress={mac}\n[Network]\nAddress=10.0.0.{id}/24\nLinkLocalAddressing=no\n");
             tree.add_file(&format!("etc/systemd/network/node{id}.network"), 0o644, network)?;
+        }
+        if load == Load::Gfs2 {
+            tree.run(PLAIN_PREEMPT)?;
         }
         tree.run(include_str!("metadata.sh"))?;
         tree.run("head -c 256 /dev/urandom >/etc/corosync/authkey && systemctl -q enable systemd-networkd")
