@@ -23,6 +23,8 @@ use super::{Run, history, transcript};
 const NODES: [u8; 3] = [1, 2, 3];
 /// Longer than any gap. A client that gave up would be answered only by its next request.
 const WRITE_WITHIN: Duration = Duration::from_secs(60);
+/// What quorate and Pacemaker log after a fence. A stack that left the fence out would have a better time.
+const FENCED: [&str; 2] = ["Fenced", "was terminated"];
 
 pub const TRIALS: [(&str, (Stack, Load)); 5] = [
     ("quorate", (Stack::Quorate, Load::Web)),
@@ -93,7 +95,10 @@ impl Race<'_> {
     /// Shows where the time has gone, and brings the victim back. No other node may have been reset by then.
     fn conclude(&self, story: &Story, fault: Fault, target: u8) -> Result<()> {
         let survivors = survivors(fault, target);
-        story.saw(self.ask(&survivors, "race steps")?.join("\n"));
+        let steps = self.ask(&survivors, "race steps")?.join("\n");
+        story.saw(&steps);
+        let has_fenced = FENCED.iter().any(|words| steps.contains(words));
+        ensure!(has_fenced || !fault.has_victim(), "no survivor has logged a fence of node {target}");
         fault.repair(self.lab, target)?;
         self.settle()?;
         if fault != Fault::ColdStart {
