@@ -1,7 +1,9 @@
+# .ci/run is in daily use, but this workflow has not run on GitHub yet.
 name: test
 
 on:
   push:
+    branches: [main]
   pull_request:
   schedule:
     - cron: "17 3 * * *"
