@@ -12,8 +12,8 @@ use quorate_lab::story::Story;
 use quorate_lab::watch::Watch;
 use xtask::{build, paths, process};
 
-/// The commit of the last release. Until the first one, that from which the formats are pinned.
-const RELEASED: &str = "5b8f6ebf";
+/// The code of the last release: the commit that its page of evidence names.
+const RELEASED: &str = "071b61bb";
 /// Generous, because the machine may be busy.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
