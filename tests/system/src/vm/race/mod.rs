@@ -23,7 +23,7 @@ use super::{Run, history, transcript};
 const NODES: [u8; 3] = [1, 2, 3];
 /// Longer than any gap. A client that gave up would be answered only by its next request.
 const WRITE_WITHIN: Duration = Duration::from_secs(60);
-/// What quorate and Pacemaker log after a fence. A stack that left the fence out would have a better time.
+/// The words that quorate and Pacemaker log after a fence. A stack that skipped the fence would seem faster.
 const FENCED: [&str; 2] = ["Fenced", "was terminated"];
 
 pub const TRIALS: [(&str, (Stack, Load)); 5] = [
