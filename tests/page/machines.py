@@ -72,6 +72,9 @@ def prepare(directory, binary, cockpit):
         cp -a /dev/null /dev/zero /dev/random /dev/urandom /dev/fd /dev/std* /usr/local/dev
         mount --bind "$1" {LAB}
         ip link set lo up
+        # Chromium drops its requests when an address or a link of its machine changes. With IPv6, the switch and each
+        # of its ports would get a link-local address one or two seconds later, just while the first page loads.
+        [ ! -d /proc/sys/net/ipv6 ] || echo 1 > /proc/sys/net/ipv6/conf/default/disable_ipv6
         ip link add switch type bridge
         ip address add 10.0.0.254/24 dev switch
         ip link set switch up
