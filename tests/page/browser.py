@@ -1,6 +1,7 @@
 """Headless Chromium in Cockpit's shell. Elements are found as a user finds them: by their words."""
 
 import json
+import os
 import time
 
 from selenium import webdriver
@@ -36,7 +37,10 @@ class Browser:
                      "disable-lcd-text"]:
             options.add_argument(f"--{flag}")
         options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
-        self.driver = webdriver.Chrome(service=Service("/usr/bin/chromedriver"), options=options)
+        # Chromium 148 sets this variable while its threads run. If it is new, glibc moves the environment, and a thread
+        # that is in getenv crashes.
+        service = Service("/usr/bin/chromedriver", env=os.environ | {"FC_FONTATIONS": "1"})
+        self.driver = webdriver.Chrome(service=service, options=options)
         self.script = self.driver.execute_script
         self.resize(DESKTOP)
 
