@@ -33,7 +33,7 @@ const FILES: [(&str, u32, &str); 3] = [
     ("usr/local/bin/chore", 0o755, include_str!("chores.sh")),
 ];
 /// A message of each kernel that boots.
-const BOOTS: &str = "Linux version ";
+pub(super) const BOOTS: &str = "Linux version ";
 /// No console may show these, not even that of a node which may be reset.
 const DAMAGE: [&str; 7] = [
     "Journal recovery skipped",

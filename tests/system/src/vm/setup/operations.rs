@@ -4,16 +4,24 @@
 
 use anyhow::{Result, ensure};
 use quorate_lab::story::Story;
+use quorate_lab::vm::console;
 use quorate_lab::vm::lab::Which;
+use quorate_lab::vm::relay::Path;
+use quorate_lab::wait;
 
 use super::admin::Admin;
 use super::{MACHINES, THREE};
+use crate::vm::long_run::BOOTS;
 use crate::vm::run::Run;
 
 const PAGE: &str = "operations.md";
 const GFS2: &str = "gfs2.md";
 /// Checks the file that the reader of first-cluster.md writes.
 const HAS_DATA: &str = "grep hello /storage/greeting";
+/// What `gfs2_withdraw` in fs/gfs2/util.c prints with `errors=panic`.
+const PANICS: &str = "panic requested";
+/// What it prints without that option.
+const WITHDRAWS: &str = "about to withdraw";
 /// The disk with which the cluster begins.
 const FIRST: Which = Which::Data;
 /// The larger disk that replaces it.
@@ -40,10 +48,35 @@ pub fn run(run: &Run, story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
 }
 
 fn file_system(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
-    for heading in ["How it is mounted", "Locks", "Journals", "Check and repair"] {
+    for heading in ["How it is mounted", "Locks", "Journals", "Panic on errors"] {
         admin.follow(story, GFS2, heading)?;
     }
+    story.step("a write fails on node 1, which has the option from a remount", |story| fail_write(story, admin))?;
+    // The later trials are to run with the options that setup writes.
+    admin.check(1, "sed -i s/errors=panic,// /etc/fstab && sync /etc/fstab")?;
+    story.step("a write fails again, with the option from its boot", |story| fail_write(story, admin))?;
+    admin.follow(story, GFS2, "Check and repair")?;
     works(story, admin, &THREE)
+}
+
+/// Node 1 must panic without beginning to withdraw, and the others must keep what it has synced.
+fn fail_write(story: &Story, admin: &mut Admin<'_>) -> Result<()> {
+    let (log, vm) = (admin.machine(1)?.console(), admin.vm(1));
+    let start = log.length();
+    let synced = admin.check(1, "dmesg -n 7 && tee /storage/synced </proc/sys/kernel/random/uuid")?;
+    admin.check(1, "sync /storage/synced && setsid -f sh -c 'while :; do touch /storage/x; sync /storage/x; done'")?;
+    admin.expect_boot(1)?;
+    admin.lab.set_path(&[vm], FIRST, Path::Errors)?;
+    let last_words = wait::until("the end of node 1", admin.lab.boot_within(), || {
+        let text = console::text(&log.since(start)?);
+        Ok([PANICS, WITHDRAWS, BOOTS].into_iter().filter_map(|words| Some((text.find(words)?, words))).min())
+    });
+    admin.lab.set_path(&[vm], FIRST, Path::Good)?;
+    let (_, words) = last_words?;
+    ensure!(words == PANICS, "the console of node 1 shows `{words}` before any panic");
+    ensure!(admin.check(2, "cat /storage/synced")? == synced, "the synced write of node 1 is lost");
+    story.saw("its kernel panics, and node 2 reads its last file");
+    admin.share_storage(story, &THREE)
 }
 
 fn nodes(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
