@@ -80,6 +80,7 @@ const IN_VMS: &[(&str, When, &str)] = &[
     ("vm::setup-on-debian-12", Full, "setup --suite bookworm"),
     ("vm::setup-mistakes", Full, "setup-mistakes --suite bookworm"),
     ("vm::web-server", Full, "web-server --suite bookworm"),
+    ("vm::web-server-on-gfs2", Full, "web-server-on-gfs2 --suite bookworm"),
     ("vm::operations", Full, "operations --suite bookworm"),
     ("vm::networks", Full, "networks --suite bookworm"),
     ("vm::growth", Full, "growth"),

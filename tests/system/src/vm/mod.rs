@@ -168,6 +168,12 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario { name: "web-server", what: "the guide to a web server", trials: Vec::new, run: setup::web_server },
     Scenario {
+        name: "web-server-on-gfs2",
+        what: "that guide on the first cluster",
+        trials: Vec::new,
+        run: setup::web_server_on_gfs2,
+    },
+    Scenario {
         name: "operations",
         what: "the documented procedures on that cluster",
         trials: || names(&setup::operations::TRIALS),

@@ -31,6 +31,7 @@ const THREE: [u8; 3] = [1, 2, 3];
 const MACHINES: u8 = 5;
 /// Small, because one procedure copies the disk.
 const DISK_BYTES: u64 = 160 << 20;
+const WITH_APACHE: System = ("web", "lvm2 apache2 curl");
 
 /// Root may log in to every machine with a key, and has done so before.
 const PREPARE: &str = r#"set -e
@@ -132,15 +133,28 @@ pub fn first_cluster(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
 
 /// Follows docs/guide/web-server.md, until the page is back after a power loss.
 pub fn web_server(run: &Run, story: &mut Story) -> Result<()> {
-    run_on(("web", "lvm2 apache2 curl"), &[1, 2], run, story, |story, admin| {
+    run_on(WITH_APACHE, &[1, 2], run, story, |story, admin| {
         for heading in ["1. Install", "2. Make the cluster", "3. Add Apache"] {
             admin.follow(story, "web-server.md", heading)?;
         }
-        story.step("the owner loses power, and the other node serves its page", |_| {
-            admin.check(1, "sync -f /var/www")?;
-            admin.machine(1)?.kill();
-            admin.until(2, "curl -sm 2 http://10.0.0.50/ | grep Hello")
-        })
+        fail_over(story, admin)
+    })
+}
+
+/// The same for the cluster of first-cluster.md.
+pub fn web_server_on_gfs2(run: &Run, story: &mut Story) -> Result<()> {
+    run_on(WITH_APACHE, &THREE, run, story, |story, admin| {
+        create(story, admin)?;
+        admin.follow(story, "web-server.md", "On a cluster with GFS2")?;
+        fail_over(story, admin)
+    })
+}
+
+fn fail_over(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
+    story.step("the owner loses power, and another node serves its page", |_| {
+        admin.check(1, "systemctl is-active apache2 && sync -f /var/www/html")?;
+        admin.machine(1)?.kill();
+        admin.until(2, "curl -sm 2 http://10.0.0.50/ | grep Hello")
     })
 }
 

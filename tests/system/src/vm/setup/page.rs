@@ -51,8 +51,12 @@ fn edit(hunk: &str) -> Action {
     Action::Edit { old: without('+'), new: without('-') }
 }
 
-/// The text after an edit. A last line `...` in `old` stands for the rest of the paragraph.
+/// The text after an edit. A last line `...` in `old` stands for the rest of the paragraph. An edit without old
+/// lines appends.
 pub fn edited(text: &str, old: &str, new: &str) -> Option<String> {
+    if old.is_empty() {
+        return Some([text, new].concat());
+    }
     let start = old.strip_suffix("...\n");
     let (before, mut after) = text.split_once(start.unwrap_or(old))?;
     if start.is_some() {
