@@ -15,6 +15,8 @@ use xtask::process;
 
 use super::agent;
 
+/// The first message of each kernel that boots.
+pub const KERNEL_BANNER: &str = "Linux version ";
 /// Ctrl-], as in telnet and virsh, and Ctrl-D.
 const DETACH: [u8; 2] = [0x1d, 0x04];
 /// The interval at which an attached terminal gets new output.

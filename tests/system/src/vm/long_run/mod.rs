@@ -12,6 +12,7 @@ use anyhow::{Context, Result, ensure};
 use quorate_lab::machines::Machines;
 use quorate_lab::splits::draw::Dice;
 use quorate_lab::story::Story;
+use quorate_lab::vm::console::KERNEL_BANNER;
 use quorate_lab::vm::distro::{Installed, Tree};
 use quorate_lab::vm::lab::{Lab, LabOptions};
 use xtask::package::deb;
@@ -32,8 +33,6 @@ const FILES: [(&str, u32, &str); 3] = [
     ("root/additions.toml", 0o644, include_str!("additions.toml")),
     ("usr/local/bin/chore", 0o755, include_str!("chores.sh")),
 ];
-/// A message of each kernel that boots.
-pub(super) const BOOTS: &str = "Linux version ";
 /// No console may show these, not even that of a node which may be reset.
 const DAMAGE: [&str; 7] = [
     "Journal recovery skipped",
@@ -147,7 +146,7 @@ impl Stage<'_> {
             }
             let is_victim = faults.iter().any(|fault| fault.victim() == Some(id));
             ensure!(is_victim || !printed.contains("Traceback"), "a lock or a write has failed on node {id}");
-            let boots = printed.matches(BOOTS).count();
+            let boots = printed.matches(KERNEL_BANNER).count();
             let is_excused = rebooted.contains(&id) && faults.iter().any(|fault| fault.fails_disk_of(id));
             reset.extend(std::iter::repeat_n(id, boots.saturating_sub(is_excused.into())));
         }

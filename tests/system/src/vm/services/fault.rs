@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use quorate_lab::story::Story;
+use quorate_lab::vm::console::KERNEL_BANNER;
 use quorate_lab::vm::lab::Which;
 use quorate_lab::vm::relay::Path;
 use quorate_lab::wait;
@@ -15,7 +16,6 @@ use super::stage::Stage;
 use super::{ADDRESS, DONE_WITHIN, NODES, other};
 
 /// Messages of the kernel.
-const BOOTS: &str = "Linux version ";
 const MOUNTS: &str = "(dm-0): mounted filesystem";
 const UNMOUNTS: &str = "(dm-0): unmounting filesystem";
 /// The name of the process that keeps the mount in use.
@@ -97,7 +97,7 @@ impl Fault {
         let owners = (old, stage.owner()?);
         let mut booted = Vec::new();
         for id in NODES {
-            booted.extend(watch.printed(id, &marks)?.matches(BOOTS).map(|_| id));
+            booted.extend(watch.printed(id, &marks)?.matches(KERNEL_BANNER).map(|_| id));
         }
         let (gap, writers) = (stage.client.longest_gap(since), watch.lab.writers(since)?);
         let outcome = Outcome { gap, owners, writers, booted, start_after_ms };
@@ -176,11 +176,11 @@ impl Fault {
             Self::Holder | Self::Container => story.saw(watch.wait_for_line(id, HOLDER, marks, Duration::ZERO)?),
             Self::Drain => {
                 node.console().type_line("reboot")?;
-                watch.wait_for_line(id, BOOTS, marks, DONE_WITHIN)?;
+                watch.wait_for_line(id, KERNEL_BANNER, marks, DONE_WITHIN)?;
                 stage.wait_ready()?;
                 stage.run(story, id, "quorate undrain --yes")?;
             }
-            Self::Reboot => drop(watch.wait_for_line(id, BOOTS, marks, DONE_WITHIN)?),
+            Self::Reboot => drop(watch.wait_for_line(id, KERNEL_BANNER, marks, DONE_WITHIN)?),
             Self::Agent => {
                 node.reset()?;
                 node.qmp("watchdog-set-action", json!({ "action": "reset" }))?;

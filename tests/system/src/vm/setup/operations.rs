@@ -4,14 +4,13 @@
 
 use anyhow::{Result, ensure};
 use quorate_lab::story::Story;
-use quorate_lab::vm::console;
+use quorate_lab::vm::console::{self, KERNEL_BANNER};
 use quorate_lab::vm::lab::Which;
 use quorate_lab::vm::relay::Path;
 use quorate_lab::wait;
 
 use super::admin::Admin;
 use super::{MACHINES, THREE};
-use crate::vm::long_run::BOOTS;
 use crate::vm::run::Run;
 
 const PAGE: &str = "operations.md";
@@ -69,7 +68,7 @@ fn fail_write(story: &Story, admin: &mut Admin<'_>) -> Result<()> {
     admin.lab.set_path(&[vm], FIRST, Path::Errors)?;
     let last_words = wait::until("the end of node 1", admin.lab.boot_within(), || {
         let text = console::text(&log.since(start)?);
-        Ok([PANICS, WITHDRAWS, BOOTS].into_iter().filter_map(|words| Some((text.find(words)?, words))).min())
+        Ok([PANICS, WITHDRAWS, KERNEL_BANNER].into_iter().filter_map(|words| Some((text.find(words)?, words))).min())
     });
     admin.lab.set_path(&[vm], FIRST, Path::Good)?;
     let (_, words) = last_words?;
