@@ -17,9 +17,9 @@ const PAGE: &str = "operations.md";
 const GFS2: &str = "gfs2.md";
 /// Checks the file that the reader of first-cluster.md writes.
 const HAS_DATA: &str = "grep hello /storage/greeting";
-/// What `gfs2_withdraw` in fs/gfs2/util.c prints with `errors=panic`.
+/// The message of `gfs2_withdraw` in fs/gfs2/util.c with `errors=panic`.
 const PANICS: &str = "panic requested";
-/// What it prints without that option.
+/// Its message without that option.
 const WITHDRAWS: &str = "about to withdraw";
 /// The disk with which the cluster begins.
 const FIRST: Which = Which::Data;
@@ -47,23 +47,34 @@ pub fn run(run: &Run, story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
 }
 
 fn file_system(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
-    for heading in ["How it is mounted", "Locks", "Journals", "Panic on errors"] {
+    for heading in ["How it is mounted", "Locks", "Journals"] {
         admin.follow(story, GFS2, heading)?;
     }
-    story.step("a write fails on node 1, which has the option from a remount", |story| fail_write(story, admin))?;
-    // The later trials are to run with the options that setup writes.
-    admin.check(1, "sed -i s/errors=panic,// /etc/fstab && sync /etc/fstab")?;
-    story.step("a write fails again, with the option from its boot", |story| fail_write(story, admin))?;
+    panic_on_errors(story, admin)?;
     admin.follow(story, GFS2, "Check and repair")?;
     works(story, admin, &THREE)
 }
 
+fn panic_on_errors(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
+    admin.follow(story, GFS2, "Panic on errors")?;
+    for step in ["a write fails on node 1 after the remount", "a write fails again after its reboot"] {
+        story.step(step, |story| panics_after_failed_write(story, admin))?;
+    }
+    // From the next mount on, the other trials have the options that setup writes.
+    let restore = "sed -i s/errors=panic,// /etc/fstab && sync /etc/fstab && systemctl daemon-reload";
+    THREE.iter().try_for_each(|&id| admin.check(id, restore).map(drop))
+}
+
 /// Node 1 must panic without beginning to withdraw, and the others must keep what it has synced.
-fn fail_write(story: &Story, admin: &mut Admin<'_>) -> Result<()> {
+fn panics_after_failed_write(story: &Story, admin: &mut Admin<'_>) -> Result<()> {
     let (log, vm) = (admin.machine(1)?.console(), admin.vm(1));
     let start = log.length();
     let synced = admin.check(1, "dmesg -n 7 && tee /storage/synced </proc/sys/kernel/random/uuid")?;
-    admin.check(1, "sync /storage/synced && setsid -f sh -c 'while :; do touch /storage/x; sync /storage/x; done'")?;
+    // The first write fills the caches. Otherwise a read could fail first, which is no reason to withdraw.
+    let write = "touch /storage/x && sync /storage/x";
+    admin.check(1, &format!("sync /storage/synced && {write} && setsid -f sh -c 'while {write}; do :; done'"))?;
+    // The agent also resets a node whose write has failed, and could be faster than the kernel.
+    admin.check(1, "pkill -STOP -x quorate")?;
     admin.expect_boot(1)?;
     admin.lab.set_path(&[vm], FIRST, Path::Errors)?;
     let last_words = wait::until("the end of node 1", admin.lab.boot_within(), || {
