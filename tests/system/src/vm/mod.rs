@@ -169,7 +169,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario { name: "web-server", what: "the guide to a web server", trials: Vec::new, run: setup::web_server },
     Scenario {
         name: "web-server-on-gfs2",
-        what: "that guide on the first cluster",
+        what: "a web server on GFS2",
         trials: Vec::new,
         run: setup::web_server_on_gfs2,
     },

@@ -141,7 +141,7 @@ pub fn web_server(run: &Run, story: &mut Story) -> Result<()> {
     })
 }
 
-/// The same for the cluster of first-cluster.md.
+/// Adds a web server to the cluster of first-cluster.md, and cuts the power of its owner.
 pub fn web_server_on_gfs2(run: &Run, story: &mut Story) -> Result<()> {
     run_on(WITH_APACHE, &THREE, run, story, |story, admin| {
         create(story, admin)?;
