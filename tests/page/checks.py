@@ -172,6 +172,7 @@ def drift(lab, page):
     page.see("cluster.toml is not the active configuration")
     page.click("Apply the file")
     apply(page, "16000 -> 17000")
+    page.card(SOURCE, "Active This file")
     page.gone("not the active configuration")
 
 
@@ -365,6 +366,7 @@ def add_quorum_disk(lab, page):
     page.click("Save only")
     page.finish("Saved, but not active")
     lab.node1.sh(f"cat > {SOURCE}", input=lab.node2.source())
+    page.card(SOURCE, "Active This file")
     page.gone("not the active configuration")
 
 
