@@ -74,7 +74,7 @@ fn panics_after_failed_write(story: &Story, admin: &mut Admin<'_>) -> Result<()>
     let write = "touch /storage/x && sync /storage/x";
     admin.check(1, &format!("sync /storage/synced && {write} && setsid -f sh -c 'while {write}; do :; done'"))?;
     // The agent also resets a node whose write has failed, and could be faster than the kernel.
-    admin.check(1, "pkill -STOP -x quorate")?;
+    admin.check(1, "pkill -STOP -f ^@quorate")?;
     admin.expect_boot(1)?;
     admin.lab.set_path(&[vm], FIRST, Path::Errors)?;
     let last_words = wait::until("the end of node 1", admin.lab.boot_within(), || {
