@@ -153,6 +153,8 @@ pub enum Outcome {
     Failed(Fault),
     /// Only for a stop: the resource is not active, but writes of it have failed, and may still reach the disk.
     DoneAfterIoError,
+    /// Only for a check: the resource works, but its file system is marked as having errors.
+    DoneWithErrorMark,
 }
 
 impl Outcome {
@@ -182,8 +184,8 @@ pub enum Fault {
     NoDevice,
     /// The device is not entirely on `[[data]]` disks, so fencing would not protect it.
     NotFenced,
-    /// The file system needs a repair by hand.
-    Damaged,
+    /// The kernel does not mount the file system, and only its log says why.
+    MountRefused,
     /// Something else uses the device, the directory or the port.
     Busy,
     /// No network interface with a carrier is on the address's network. A restart would not help.
@@ -198,6 +200,8 @@ pub enum Fault {
     Upgrading,
     /// A package has replaced the daemon, and the new one is not running yet.
     Upgraded,
+    /// The file system has no journal, and was not unmounted.
+    Unclean,
 }
 
 impl Fault {
@@ -331,6 +335,8 @@ pub struct ServiceReport {
     pub was_well: bool,
     /// The start or the stop of this resource is past its time limit, and still makes progress (rule S4).
     pub overdue: Option<u8>,
+    /// The first started resource whose file system is marked as having errors. No decision depends on it.
+    pub error_mark: Option<u8>,
     /// Set while the node holds resources that it has only found.
     pub finding: Option<Finding>,
     /// How well the service has run.

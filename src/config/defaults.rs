@@ -64,7 +64,7 @@ pub const fn min_score(full: u16) -> u16 {
     if full == 0 { 0 } else { full / 2 + 1 }
 }
 
-/// Start timeout of a resource. That of a mount includes fsck.
+/// Start timeout of a resource. That of a mount includes the replay of its journal.
 pub const fn start_ms(kind: &Kind) -> u32 {
     match kind {
         Kind::Address { .. } | Kind::Port(_) | Kind::Requires(_) => 10_000,

@@ -46,11 +46,16 @@ impl ErrorSources<'_> {
         if attribute == Err(Errno::IO) {
             record(format_args!("{} has shut down", self.directory.display()), cx);
         }
-        let Some((count, is_io)) = self.ext4_errors().or_else(|| Some((btrfs_errors(&self.device)?, true))) else {
+        let of_ext4 = self.ext4_errors();
+        let Some((count, is_io)) = of_ext4.or_else(|| Some((btrfs_errors(&self.device)?, true))) else {
             return;
         };
         // The counters are stored on the disk, so only their growth is news.
-        if is_io && cx.memory().error_count.is_some_and(|before| count > before) {
+        let has_risen = cx.memory().error_count.is_some_and(|before| count > before);
+        if has_risen && of_ext4.is_some() {
+            cx.remember(|memory| memory.error_mark = true);
+        }
+        if has_risen && is_io {
             record(format_args!("the error counter of {} has risen to {count}", self.directory.display()), cx);
         }
         cx.remember(|memory| memory.error_count = Some(count));
@@ -107,7 +112,7 @@ impl Witness {
         let _ = self.0.as_ref().map(File::sync_all);
     }
 
-    /// Settles `Memory::unconfirmed_writes`, when the file system is no longer mounted.
+    /// Settles `Memory::unconfirmed_writes`, after mount(2) or umount(2).
     pub fn confirm(self, name: &str, cx: &Context<'_>) {
         if !cx.memory().unconfirmed_writes {
             return;

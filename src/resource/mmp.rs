@@ -1,21 +1,12 @@
 //! ext4's multiple mount protection. Its user keeps changing one block, and the next one watches that block for a
-//! while. Sources: Linux, Documentation/filesystems/ext4/mmp.rst and super.rst; e2fsprogs, lib/ext2fs/mmp.c.
+//! while. Sources: Linux, Documentation/filesystems/ext4/mmp.rst and fs/ext4/mmp.c.
 
-use std::fs::File;
-use std::os::fd::AsFd;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use super::context::Context;
 use super::device;
+use super::ext4::{Superblock, field, read_block};
 use crate::base::service::Fault;
-use crate::drv::sys;
-
-const SUPERBLOCK_AT: u64 = 1024;
-const LOG_BLOCK_SIZE_AT: usize = 0x18;
-const FEATURE_INCOMPAT_AT: usize = 0x60;
-const INCOMPAT_MMP: u32 = 0x100;
-const MMP_BLOCK_AT: usize = 0x168;
 
 const MAGIC: u32 = 0x004d_4d50;
 const SEQUENCE_AT: usize = 0x4;
@@ -32,21 +23,10 @@ pub struct Mmp {
     check_interval_s: u32,
 }
 
-fn field<const N: usize>(bytes: &[u8; 1024], at: usize) -> [u8; N] {
-    std::array::from_fn(|index| bytes[at + index])
-}
-
 impl Mmp {
-    /// Reads it from the disk. `None` if the device has none, or cannot be read: fsck reports that.
+    /// Reads it from the disk. `None` if the device has none, or cannot be read: the mount reports that.
     pub fn read(path: &Path) -> Option<Mmp> {
-        let (device, mut bytes) = (File::open(path).ok()?, [0; 1024]);
-        sys::drop_block_cache(device.as_fd()).and_then(|()| device.read_exact_at(&mut bytes, SUPERBLOCK_AT)).ok()?;
-        if u32::from_le_bytes(field(&bytes, FEATURE_INCOMPAT_AT)) & INCOMPAT_MMP == 0 {
-            return None;
-        }
-        let block_bytes = 1024u64.checked_shl(u32::from_le_bytes(field(&bytes, LOG_BLOCK_SIZE_AT)))?;
-        let at = u64::from_le_bytes(field(&bytes, MMP_BLOCK_AT)).checked_mul(block_bytes)?;
-        device.read_exact_at(&mut bytes, at).ok()?;
+        let bytes = read_block(path, Superblock::read(path)?.mmp_at()?)?;
         (u32::from_le_bytes(field(&bytes, 0)) == MAGIC).then(|| Mmp {
             sequence: u32::from_le_bytes(field(&bytes, SEQUENCE_AT)),
             node: bytes[NODE_NAME]
@@ -63,7 +43,9 @@ impl Mmp {
         let (name, node) = (path.display(), &self.node);
         // On a plain partition nothing else keeps a member from mounting it too.
         if cx.task.dependent && device::is_logical_volume(path) {
-            cx.note(format_args!("mmp delays each start; with an `lvm` resource, `tune2fs -O ^mmp` on {name} is safe"));
+            cx.note(format_args!(
+                "mmp delays each failover; with an `lvm` resource, `tune2fs -O ^mmp` on {name} is safe"
+            ));
         }
         match self.sequence {
             SEQUENCE_CLEAN => {}
@@ -73,8 +55,8 @@ impl Mmp {
                 return Err(cx.fault(Fault::Busy, why));
             }
             _ => {
-                // e2fsck waits twice before it replays the journal, and once after that.
-                let wait_s = 3 * (2 * self.check_interval_s + 1).min(self.check_interval_s + 60);
+                // The kernel waits before it writes its own sequence number, and again after that.
+                let wait_s = 2 * (2 * self.check_interval_s + 1).min(self.check_interval_s + 60);
                 cx.note(format_args!(
                     "mmp: {node} has not released {name}; start_ms must allow for a wait of {wait_s} s"
                 ));
@@ -87,7 +69,11 @@ impl Mmp {
     pub fn require_unused(&self, path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
         let now = Mmp::read(path).filter(|now| ![self.sequence, SEQUENCE_CLEAN].contains(&now.sequence));
         let Some(Mmp { node, .. }) = now else { return Ok(()) };
-        // e2fsck ends with the advice to use another superblock, which would destroy the mounted file system.
+        // A mount that has failed for another reason may have left this machine's own number there.
+        if node != self.node && node == rustix::system::uname().nodename().to_string_lossy() {
+            return Ok(());
+        }
+        // The advice to wait, and the kernel's dump of the block, would only hide the cause.
         cx.forget();
         Err(cx.fault(Fault::Busy, format_args!("mmp: {} is in use on {node}; unmount it there", path.display())))
     }

@@ -8,6 +8,7 @@ mod cgroup;
 mod context;
 mod device;
 mod endpoint;
+mod ext4;
 mod file_system;
 mod io_errors;
 mod lvm;
@@ -74,7 +75,9 @@ fn operate(resource: &dyn Resource, cx: &Context<'_>) {
             result => result,
         },
         Operation::Start => resource.start(cx).map(|()| Outcome::Done),
-        Operation::Check => resource.check(cx).map(|()| Outcome::Done),
+        Operation::Check => {
+            resource.check(cx).map(|()| if cx.memory().error_mark { Outcome::DoneWithErrorMark } else { Outcome::Done })
+        }
         Operation::Stop => {
             // A stop that succeeds clears the memory.
             cx.remember(|memory| memory.resists_stops = true);

@@ -11,12 +11,15 @@ use rustix::io::Errno;
 use rustix::process::Signal;
 
 use super::context::{Context, Resource};
+use super::ext4::Superblock;
 use super::io_errors::{self, Witness};
+use super::mmp::Mmp;
 use super::task::DiskWork;
 use super::{device, file_system, mount_point, users};
 use crate::base::service::{Fault, Outcome};
 use crate::config::service::Kind;
 use crate::drv::mount::{self, MountTable};
+use crate::drv::os::kmsg::Kmsg;
 use crate::drv::sys;
 
 /// How long a start waits for udev to create the device and to close it.
@@ -162,16 +165,66 @@ impl Mount<'_> {
         let target = mount_point::path_of(&directory);
         let (flags, data) = mount::split(kind, self.options);
         let source = device::mount_name(path);
-        rustix::mount::mount(&source, target.as_str(), kind, flags, data.as_deref()).map_err(|errno| match errno {
+        let log = Kmsg::open();
+        let Err(errno) = rustix::mount::mount(&source, target.as_str(), kind, flags, data.as_deref()) else {
+            return Ok(());
+        };
+        if let Ok(mut log) = log {
+            // A complaint about an option names no device, and may be that of another mount.
+            file_system::note_kernel_messages(&mut log, path, (errno == Errno::INVAL).then_some(kind), cx);
+        }
+        Err(match errno {
             Errno::NODEV => cx.fault(Fault::NotInstalled, format_args!("the kernel has no driver for {kind}")),
-            Errno::INVAL => cx.fault(Fault::Misconfigured, format_args!("wrong `type` or `options`; see dmesg")),
-            Errno::UCLEAN | Errno::BADMSG => Fault::Damaged,
+            // Each of these can mean a wrong option, damage, a device that is too small, or a failed replay.
+            Errno::INVAL | Errno::UCLEAN | Errno::BADMSG => {
+                cx.fault(Fault::MountRefused, format_args!("cannot mount {} as {kind}: {errno}", self.device))
+            }
+            Errno::ACCESS | Errno::ROFS => {
+                cx.fault(Fault::MountRefused, format_args!("cannot mount {}: {errno}; is it read-only?", self.device))
+            }
             Errno::IO => {
                 io_errors::record(format_args!("cannot mount {}", self.device), cx);
                 Fault::Io
             }
             _ => cx.cannot("mount", self.device, errno.into()),
         })
+    }
+
+    /// Mounts a file system that another node may have had last. The kernel replays its journal.
+    fn mount_afresh(&self, path: &Path, kind: &str, cx: &Context<'_>) -> Result<(), Fault> {
+        let mmp = Mmp::read(path);
+        if let Some(mmp) = &mmp {
+            mmp.explain(path, cx)?;
+        }
+        // The kernel would only warn.
+        if kind.starts_with("ext") && Superblock::read(path).is_some_and(|superblock| superblock.is_unclean()) {
+            return Err(Fault::Unclean);
+        }
+        let witness = Witness::open(Some(path));
+        witness.forget();
+        cx.remember(|memory| memory.unconfirmed_writes = true);
+        let result = cx.on_disk(DiskWork::Replay, || self.mount(path, kind, cx));
+        witness.confirm(self.device, cx);
+        if cx.memory().io_error {
+            return Err(Fault::Io);
+        }
+        if let (Err(_), Some(mmp)) = (result, &mmp) {
+            mmp.require_unused(path, cx)?;
+        }
+        result
+    }
+
+    /// Records the state of a mounted file system, with which later checks compare.
+    fn adopt(&self, mounted: &Mounted, root: &OwnedFd, cx: &Context<'_>) {
+        cx.remember(|memory| memory.started = true);
+        let errors = self.errors(mounted, root, cx);
+        errors.inspect(cx);
+        // Read after the mount, because the replay brings the mark of a journal that was aborted.
+        if Superblock::read(&errors.device).is_some_and(|superblock| superblock.has_error_mark()) {
+            cx.remember(|memory| memory.error_mark = true);
+            // The health tells only of a mount that passes its check.
+            cx.note(format_args!("{} is marked as having errors; see guide/alarms.md", self.device));
+        }
     }
 
     /// One of the device's mounts, as `io_errors` needs it.
@@ -288,8 +341,7 @@ impl Resource for Mount<'_> {
             // Nothing is removed, because a daemon may be using it.
             device::require_fenced(&mounted.source, cx)?;
             device::hold(&mounted.source, cx);
-            cx.remember(|memory| memory.started = true);
-            self.errors(&mounted, &root, cx).inspect(cx);
+            self.adopt(&mounted, &root, cx);
             return Ok(());
         }
         if let Some(path) = device::held(cx).filter(|path| cx.memory().started && is_mounted_out_of_sight(path)) {
@@ -300,17 +352,10 @@ impl Resource for Mount<'_> {
         let path = device::find(self.device).ok_or(Fault::NoDevice)?;
         let kind = self.inspect(&path, cx)?;
         device::hold(&path, cx);
-        let witness = Witness::open(Some(&path));
-        witness.forget();
-        cx.remember(|memory| memory.unconfirmed_writes = true);
-        let check_and_mount = || file_system::repair(&path, kind, cx).and_then(|()| self.mount(&path, kind, cx));
-        if let Err(fault) = cx.on_disk(DiskWork::Repair, check_and_mount) {
-            witness.confirm(self.device, cx);
-            return Err(if cx.memory().io_error { Fault::Io } else { fault });
-        }
-        cx.remember(|memory| (memory.started, memory.unconfirmed_writes, memory.error_count) = (true, false, None));
+        self.mount_afresh(&path, kind, cx)?;
+        cx.remember(|memory| (memory.started, memory.error_count) = (true, None));
         let (mounted, root) = self.in_place(cx)?.ok_or(Fault::NotRunning)?;
-        self.errors(&mounted, &root, cx).inspect(cx);
+        self.adopt(&mounted, &root, cx);
         let mut paths = self.remove.split('\0').filter(|path| !path.is_empty());
         paths.try_for_each(|path| Self::remove(&root, path).map_err(|error| cx.cannot("remove", path, error)))
     }

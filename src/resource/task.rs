@@ -94,6 +94,8 @@ pub struct Memory {
     pub device: Option<DeviceId>,
     /// The file system's own count of its errors, when it was last read.
     pub error_count: Option<u32>,
+    /// The mounted ext4 is marked as having errors.
+    pub error_mark: bool,
     /// A start or a stop has written to the device, and has not seen yet whether the disk took that.
     pub unconfirmed_writes: bool,
     /// The file system has had an I/O error since it was mounted.
@@ -113,8 +115,8 @@ pub struct Memory {
 /// A step that is usually instant, and sometimes takes an hour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DiskWork {
-    /// An fsck, or the replay of a journal.
-    Repair,
+    /// A mount, in which the kernel may replay a journal.
+    Replay,
     /// A file system without users writes its data back.
     WriteBack,
 }

@@ -174,6 +174,12 @@ fn service(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
             format_args!("service {name} has failed recently on {}", some_nodes(snapshot, failed)),
         )?;
     }
+    if !row.nodes_with(|report| report.error_mark.is_some()).is_empty() {
+        emit(
+            Trouble::FileSystemErrors.after(0).of(row.index()),
+            format_args!("a file system of service {name} is marked as having errors"),
+        )?;
+    }
     if row.has(Flags::FROZEN) {
         emit(Trouble::Frozen.after(PLANNED_MS).of(row.index()), format_args!("service {name} is frozen"))?;
     }

@@ -57,6 +57,7 @@ troubles! {
     Locks, "locks", Degraded, "POSIX locks are near a limit";
     Standby, "standby", Degraded, "a standby could not take over";
     ServiceFault, "service-fault", Degraded, "a service needs attention";
+    FileSystemErrors, "file-system-errors", Degraded, "a file system is marked as having errors";
     Frozen, "frozen", Degraded, "a service is frozen";
     ForeignKey, "foreign-key", Degraded, "a data disk has the key of another cluster";
     Mismatch, "mismatch", Degraded, "a node's frames are refused";

@@ -46,13 +46,13 @@ impl Deadline {
         self.seen_ms = now_ms;
     }
 
-    /// Begins the time anew if the device of the operation has made progress. `is_starting`: an fsck is still wanted.
+    /// Begins the time anew if the device of the operation has made progress. `is_starting`: a mount is still wanted.
     pub fn watch(&mut self, memory: &Memory, is_starting: bool) {
         match (memory.disk_work, memory.device) {
-            (Some(DiskWork::Repair), _) if !is_starting => self.progress_ms = 0,
+            (Some(DiskWork::Replay), _) if !is_starting => self.progress_ms = 0,
             (Some(work), Some(device)) => self.sample(|| {
                 let (read, written) = scan::sectors_moved(device.number)?;
-                Some(if work == DiskWork::Repair { read + written } else { written })
+                Some(if work == DiskWork::Replay { read + written } else { written })
             }),
             _ => {}
         }
@@ -92,9 +92,9 @@ mod tests {
     }
 
     #[test]
-    fn a_repair_that_is_no_longer_wanted_loses_its_extension() {
+    fn a_mount_that_is_no_longer_wanted_loses_its_extension() {
         let mut deadline = Deadline { used_ms: 9_000, progress_ms: 9_000, ..Deadline::new(9_000, 2_000) };
-        deadline.watch(&Memory { disk_work: Some(DiskWork::Repair), ..Memory::default() }, false);
+        deadline.watch(&Memory { disk_work: Some(DiskWork::Replay), ..Memory::default() }, false);
         assert_eq!(deadline.at_ms(), 9_000);
     }
 }

@@ -219,7 +219,7 @@ impl Planner<'_> {
     fn install_tools(&self, writes: &dyn Fn(Format) -> bool, plan: &mut Plan) {
         let Choices { gfs2, service, is_xfs, .. } = self.storage.choices;
         let formats = |format, machine: &Survey| writes(format) && machine.host.is_empty();
-        // Each node needs the fsck. One that lacks it must not hold up a later change, though.
+        // The administrator may need the fsck on any node. One that lacks it must not hold up a later change, though.
         let needs_ext4 = |machine: &Survey| machine.config.is_empty() || formats(Format::Service, machine);
         let tools: [(&str, &str, Needs<'_>); _] = [
             ("sfdisk", "fdisk", &|machine| formats(Format::Partitions, machine)),

@@ -257,7 +257,7 @@ impl Storage<'_> {
             if self.choices.group.is_none() && !plan.is_refused() {
                 let (guard, cost) = match self.choices.is_xfs {
                     true => ("nothing", ""),
-                    false => ("only ext4's mmp", " It delays each start by 11 s, and a fail-over by a minute."),
+                    false => ("only ext4's mmp", " It delays a failover by 22 s."),
                 };
                 plan.warn(format!("Without LVM {guard} keeps root from mounting {path} on a second node.{cost}"));
             }

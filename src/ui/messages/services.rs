@@ -123,7 +123,8 @@ impl Display for Plain<Fault> {
             Fault::Misconfigured => "misconfigured",
             Fault::NoDevice => "no such device",
             Fault::NotFenced => "not entirely on fenced disks",
-            Fault::Damaged => "the file system is damaged",
+            Fault::MountRefused => "the kernel refuses the mount",
+            Fault::Unclean => "no journal, and not cleanly unmounted",
             Fault::Busy => "in use",
             Fault::NoLink => "no link to its network",
             Fault::Io => "I/O error",
@@ -148,10 +149,11 @@ pub fn remedy(snapshot: &Snapshot<'_>, id: ServiceId, failure: Failure) -> &'sta
         (Fault::Misconfigured, _) => "`events` there says what to correct",
         (Fault::NoDevice, _) => "check its name, and that the disk is attached",
         (Fault::NotFenced, _) => "add all disks below it to [[data]]",
-        (Fault::Damaged, _) => "stop the service and run fsck by hand",
+        (Fault::MountRefused, _) => "`events` there has the kernel's reason",
+        (Fault::Unclean, _) => "follow \"Check a service's file system\" in guide/alarms.md",
         (Fault::Busy, _) => "end the process that uses it, see `events` there",
         (Fault::NoLink, _) => "check the address for a typo, then the interface and its cable",
-        (Fault::Io, _) => "see `dmesg` there, and check the disk and the paths to it",
+        (Fault::Io, _) => "see `dmesg` there, and check the disk, its paths, and the free space of a thin pool",
         (Fault::NotMounted, _) => "mount it there",
         (Fault::Inactive, _) => "start and enable it there",
         (Fault::Upgrading, _) => "it is started when they are, or after two minutes",
@@ -316,6 +318,6 @@ impl Display for WithNames<'_, ServiceEvent> {
 pub const fn needs_repair(failure: Failure) -> bool {
     matches!(
         (failure.fault, failure.operation),
-        (Fault::Damaged | Fault::NotFenced, _) | (Fault::Busy, Operation::Probe)
+        (Fault::MountRefused | Fault::Unclean | Fault::NotFenced, _) | (Fault::Busy, Operation::Probe)
     )
 }

@@ -58,8 +58,19 @@ pub fn each(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     }
     row.tainted().iter().try_for_each(|node| tainted(row, node, emit))?;
     earlier_failure(row, emit)?;
+    error_mark(row, emit)?;
     strays(row, emit)?;
     directive(row, emit)
+}
+
+/// An ext4 that works, although a kernel has met an error in it.
+fn error_mark(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
+    let Some(resource) = row.owner().and_then(|owner| row.report(owner).error_mark) else { return Ok(()) };
+    emit(format_args!(
+        "{} works, but is marked as having errors. Look at its disk first. When the service can be stopped, check the \
+         file system with `fsck -n`; see \"Check a service's file system\" in guide/alarms.md.",
+        resource_name(row.snapshot, row.service.id(), resource)
+    ))
 }
 
 /// A failure on a node that no longer holds the service, and has no obstacle that would tell of it.
@@ -185,10 +196,9 @@ fn held(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
         _ if let Some(resource) = report.overdue => {
             let what = resource_name(row.snapshot, row.service.id(), resource);
             match report.state {
-                State::Starting => emit(format_args!(
-                    "{what}: still checking the file system on {on}, past its time limit. `service stop {name}` ends \
-                     that."
-                )),
+                State::Starting => {
+                    emit(format_args!("{what}: still replaying its journal on {on}, past its time limit."))
+                }
                 _ => emit(format_args!("{what}: still writing its data back on {on}, past its time limit.")),
             }
         }

@@ -83,7 +83,8 @@ fn fault(input: &mut Input<'_>) -> Fault {
 
 pub fn outcome(input: &mut Input<'_>) -> Outcome {
     match input.u8() {
-        ..0xa8 => Outcome::Done,
+        ..0xa0 => Outcome::Done,
+        0xa0..0xa8 => Outcome::DoneWithErrorMark,
         0xa8..0xb0 => Outcome::DoneAfterIoError,
         0xb0..0xb8 => Outcome::Found,
         0xb8..0xc0 => Outcome::FoundExclusive,
@@ -112,6 +113,7 @@ fn service_report(input: &mut Input<'_>) -> ServiceReport {
         was_here: input.flag(),
         was_well: input.flag(),
         overdue: input.flag().then(|| input.u8()),
+        error_mark: (input.peek() & 0x40 != 0).then(|| input.peek()),
         finding: input.flag().then(|| Finding {
             resource: input.u8(),
             exclusive: input.flag(),

@@ -13,7 +13,7 @@ use quorate::disk::NodeFlags;
 use quorate::ui::health::{Onsets, Verdict};
 use quorate::ui::{AgentInfo, Snapshot, answer};
 
-use super::service_texts::{CRASHED, DAMAGED, Edit, MISSING, World};
+use super::service_texts::{CRASHED, Edit, MISSING, REFUSED, World};
 use crate::support::lab::{Lab, tolerate_stalls};
 use crate::support::process::{wait_for, wait_until};
 use crate::support::scene::{node, set};
@@ -47,7 +47,7 @@ const STATES: &[(Edit, u64, &str)] = &[
     (|w| w.is(1, State::Starting), 600, "critical: service web is not running (starting)"),
     (|w| w.is(1, State::Stopped), 120, "critical: service web is not running (waiting)"),
     (
-        |w| w.unable(1, DAMAGED).unable(2, DAMAGED).unable(3, DAMAGED),
+        |w| w.unable(1, REFUSED).unable(2, REFUSED).unable(3, REFUSED),
         5,
         "critical: service web is not running (failed)",
     ),
@@ -68,6 +68,11 @@ const STATES: &[(Edit, u64, &str)] = &[
         "degraded: service web cannot fail over to my-vm2",
     ),
     (|w| w.agreed(Verb::Drain, Some(2)), 600, "degraded: service web cannot fail over to my-vm2"),
+    (
+        |w| w.and(|w| w.report(1).error_mark = Some(0)),
+        0,
+        "degraded: a file system of service web is marked as having errors",
+    ),
     (|w| w.agreed(Verb::Freeze, None), 600, "degraded: service web is frozen"),
     (|w| w.and(|w| w.report(1).failure = Some(CRASHED)), 0, "degraded: service web has failed recently on my-vm1"),
     (

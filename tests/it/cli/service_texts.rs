@@ -44,7 +44,7 @@ unit = "apache2.service"
 "#;
 
 const BUSY: Failure = Failure { resource: 0, operation: Operation::Stop, fault: Fault::Busy };
-pub const DAMAGED: Failure = Failure { resource: 0, operation: Operation::Start, fault: Fault::Damaged };
+pub const REFUSED: Failure = Failure { resource: 0, operation: Operation::Start, fault: Fault::MountRefused };
 pub const CRASHED: Failure = Failure { resource: 1, operation: Operation::Check, fault: Fault::NotRunning };
 pub const MISSING: Failure = Failure { resource: 1, operation: Operation::Probe, fault: Fault::NotInstalled };
 
@@ -189,7 +189,8 @@ fn every_situation_is_explained() {
             &[],
         ),
         ("no standby", |w| w.unable(3, MISSING).agreed(Verb::Drain, Some(2)), &["service move web", "may drain"]),
-        ("failed everywhere", |w| w.unable(1, DAMAGED).unable(2, DAMAGED).unable(3, MISSING), &["clustat -s web"]),
+        ("failed everywhere", |w| w.unable(1, REFUSED).unable(2, REFUSED).unable(3, MISSING), &["clustat -s web"]),
+        ("marked as having errors", |w| w.and(|w| w.report(1).error_mark = Some(0)), &[]),
         ("a member still probes", |w| w.is(1, State::Stopped).is(4, State::Unknown), &[]),
         ("moved", |w| w.agreed(Verb::Move, Some(1)), &[]),
         ("stopped", |w| w.is(1, State::Stopped).agreed(Verb::Stop, None), &[]),
@@ -308,12 +309,12 @@ fn a_command_is_done_only_when_all_members_have_reached_its_goal() {
         ),
         ("service restart web", |w| w, Failed),
         ("service restart web", |w| w.log(ServiceEvent::NotDone(request(Verb::Restart, None))), Failed),
-        (start, |w| w.agreed(Verb::Start, None).unable(1, DAMAGED), Waiting),
-        (start, |w| w.agreed(Verb::Start, None).unable(1, DAMAGED).unable(2, DAMAGED).unable(3, MISSING), Failed),
+        (start, |w| w.agreed(Verb::Start, None).unable(1, REFUSED), Waiting),
+        (start, |w| w.agreed(Verb::Start, None).unable(1, REFUSED).unable(2, REFUSED).unable(3, MISSING), Failed),
         (
             start,
             |w| {
-                let failed = |report: &mut ServiceReport| (report.give_ups, report.failure) = (1, Some(DAMAGED));
+                let failed = |report: &mut ServiceReport| (report.give_ups, report.failure) = (1, Some(REFUSED));
                 w.agreed(Verb::Start, None).is(1, State::Starting).and(|w| (1..=5).for_each(|id| failed(w.report(id))))
             },
             Waiting,
@@ -377,7 +378,7 @@ fn events_name_the_service_and_alarms_reach_the_hooks() {
     for state in [State::Found, State::Starting, State::Running, State::Stopping, State::Stuck, State::Stopped] {
         world.log(ServiceEvent::State(web, node(2), state));
     }
-    for failure in [BUSY, DAMAGED, CRASHED, MISSING] {
+    for failure in [BUSY, REFUSED, CRASHED, MISSING] {
         world.log(ServiceEvent::Failed(web, node(2), failure));
     }
     for verb in [Verb::Move, Verb::Drain, Verb::Reset, Verb::Conflict] {
@@ -431,7 +432,7 @@ fn the_answers_about_32_services_on_64_nodes_fit_their_buffer() {
     web.resources = Resources::of(&resources).unwrap();
     (0..32).for_each(|number| assert!(world.cluster.services.push(&Service { name: name(number), ..web.clone() })));
     for (code, report) in (0..).zip(world.reports.iter_mut().flatten()) {
-        let obstacle = Some(Obstacle::Failed(Failure { fault: Fault::Exit(code), ..DAMAGED }));
+        let obstacle = Some(Obstacle::Failed(Failure { fault: Fault::Exit(code), ..REFUSED }));
         report.services.fill(ServiceReport {
             state: State::Stuck,
             obstacle,

@@ -145,6 +145,7 @@ fn services() -> Message {
         was_here: true,
         was_well: true,
         overdue: Some(7),
+        error_mark: Some(7),
         finding: Some(Finding { resource: 7, exclusive: true, confirmed: true, in_order: true }),
         record: Record::HasRun,
     };

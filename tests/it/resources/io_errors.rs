@@ -6,10 +6,10 @@ use std::process::Command;
 
 use quorate::base::service::Fault::{self, Busy, Errno, Io};
 use quorate::base::service::Operation::{Check, Probe, Start, Stop};
-use quorate::base::service::Outcome::{Done, DoneAfterIoError, Failed};
+use quorate::base::service::Outcome::{Done, DoneAfterIoError, DoneWithErrorMark, Failed};
 
 use super::mounts::{Disk, mount_of};
-use super::rig::{Background, Rig, isolated, read, script, sh};
+use super::rig::{Background, Rig, isolated, read, sh};
 use crate::support::process::wait_until;
 
 const TYPES: [&str; 3] = ["ext4", "xfs", "btrfs"];
@@ -72,9 +72,12 @@ fn a_failed_commit_fails_the_check_and_is_reported_by_the_stop() {
             rig.expect(Stop, DoneAfterIoError);
 
             // The counters on the disk are old news for the next mount.
-            for (operation, want) in [(Stop, Done), (Probe, Done), (Start, Done), (Check, Done), (Stop, Done)] {
-                rig.expect(operation, want);
+            for operation in [Stop, Probe, Start] {
+                rig.expect(operation, Done);
             }
+            let is_marked = kind == "ext4" && sh("dumpe2fs -h /run/disk").contains("with errors");
+            rig.expect(Check, if is_marked { DoneWithErrorMark } else { Done });
+            rig.expect(Stop, Done);
         }
     });
 }
@@ -138,8 +141,6 @@ fn a_failed_write_of_the_unmount_itself_is_reported() {
 #[test]
 fn a_start_whose_writes_fail_is_reported() {
     isolated(|| {
-        // This one does not write, so the kernel is the first to try.
-        script("/usr/local/sbin/fsck.ext4", "");
         for kind in ["ext4", "xfs"] {
             let (rig, _disk) = formatted(kind);
             fail_writes();
@@ -147,10 +148,28 @@ fn a_start_whose_writes_fail_is_reported() {
             recover();
             rig.expect(Stop, DoneAfterIoError);
         }
-        let (rig, _disk) = formatted("ext4");
-        script("/usr/local/sbin/fsck.ext4", "dd if=/dev/zero of=$2 count=1 conv=fsync || exit 4");
-        fail_writes();
-        rig.expect(Start, Failed(Io));
+    });
+}
+
+/// A full pool takes writes to the blocks that it has allocated, such as the journal's, and refuses all others.
+#[test]
+fn synced_files_outlast_a_start_on_a_full_thin_pool() {
+    isolated(|| {
+        sh(&format!("pool=/run/san\n{}", include_str!("../../data/samples/thin-pool.sh")));
+        let disk = Disk::new("/run/san/lun");
+        let rig = mount_of(&disk, "");
+        rig.expect(Start, Done);
+        must_fail("cat /dev/zero >/run/san/other-customer");
+        sh("cd /run/www; for n in $(seq 40); do mkdir d$n; touch d$n/file; done; sync d*/file d* .");
+        rig.expect(Stop, DoneAfterIoError);
+
+        let (outcome, lines) = rig.begin(Start).finish();
+        rig.begin(Stop).finish();
+        sh("rm /run/san/other-customer");
+        rig.expect(Start, Done);
+        assert_eq!(sh("find /run/www -name file | wc -l"), "40", "{lines}");
+        assert_eq!(outcome, Failed(Io), "{lines}");
+        assert!(lines.contains("kernel: EXT4-fs") && !lines.contains("fsck"), "{lines}");
     });
 }
 
@@ -178,7 +197,6 @@ fn a_full_or_read_only_file_system_has_no_io_error() {
 #[test]
 fn errors_from_before_the_mount_and_without_one_do_not_count() {
     isolated(|| {
-        // The fsck of ext4 would use the kernel's report up.
         let (rig, _disk) = formatted("xfs");
         fail_writes();
         sh("dd if=/dev/zero of=/run/disk count=1; blockdev --flushbufs /run/disk");
@@ -198,7 +216,7 @@ fn damage_counts_only_if_it_has_stopped_the_file_system() {
         let (rig, disk) = started("ext4");
         sh("mount -o remount,errors=continue /run/www");
         damage(&disk);
-        rig.expect(Check, Done);
+        rig.expect(Check, DoneWithErrorMark);
         sh("mount -o remount,ro /run/www");
         rig.expect(Check, Failed(READ_ONLY));
         sh("mount -o remount,rw,errors=remount-ro /run/www");

@@ -7,9 +7,11 @@ use std::os::unix::net::UnixListener;
 use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
 
-use quorate::base::service::Fault::{Busy, Damaged, Errno, Exit, Misconfigured, NoDevice, NotFenced, NotRunning};
+use quorate::base::service::Fault::{
+    Busy, Errno, Exit, Misconfigured, MountRefused, NoDevice, NotFenced, NotRunning, Unclean,
+};
 use quorate::base::service::Operation::{Check, Probe, Start, Stop};
-use quorate::base::service::Outcome::{Done, Failed, Found, FoundExclusive};
+use quorate::base::service::Outcome::{Done, DoneWithErrorMark, Failed, Found, FoundExclusive};
 use quorate::config::service::Kind;
 
 use super::rig::{Background, Rig, exists, isolated, read, script, sh, text};
@@ -189,12 +191,16 @@ fn a_device_is_examined_before_it_is_mounted() {
         sh("dd if=/dev/zero of=/run/image bs=4k count=1 conv=notrunc");
         rig.expect(Probe, Failed(Misconfigured));
         sh("mkfs.ext4 -qF /run/image; debugfs -wR 'clri <2>' /run/image; debugfs -wR 'ssv state 2' /run/image");
-        assert!(rig.expect(Start, Failed(Damaged)).contains("RUN fsck MANUALLY"));
+        let lines = rig.expect(Start, Failed(MountRefused));
+        assert!(
+            lines.contains("kernel: EXT4-fs") && lines.contains("root inode") && !lines.contains("fsck"),
+            "{lines}"
+        );
         rig.expect(Stop, Done);
 
         let other = Disk::new("/run/other");
         rig.task.data[0] = text(&other.path);
-        sh("mkfs.ext4 -qF /run/disk; mkdir /run/www; mount /run/disk /run/www");
+        sh("mkfs.ext4 -qF /run/disk; mkdir -p /run/www; mount /run/disk /run/www");
         rig.expect(Probe, Failed(NotFenced));
         rig.expect(Start, Failed(NotFenced));
         rig.expect(Stop, Done);
@@ -206,6 +212,42 @@ fn a_device_is_examined_before_it_is_mounted() {
         rig.expect_after(2_000, Start, Failed(NoDevice));
         rig.task.dependent = true;
         rig.expect(Probe, Done);
+    });
+}
+
+#[test]
+fn an_ext4_that_is_marked_as_having_errors_is_mounted_without_an_fsck() {
+    isolated(|| {
+        let (rig, _disk) = formatted("");
+        for program in ["fsck", "fsck.ext4", "e2fsck"] {
+            script(&format!("/usr/local/sbin/{program}"), "touch /run/fsck");
+        }
+        sh("tune2fs -E force_fsck /run/image");
+        for (operation, want) in [(Probe, Done), (Start, Done), (Check, DoneWithErrorMark), (Stop, Done)] {
+            rig.expect(operation, want);
+        }
+        assert!(!exists("/run/fsck"));
+        sh("/sbin/e2fsck -fp /run/image");
+        rig.expect(Start, Done);
+        rig.expect(Check, Done);
+    });
+}
+
+#[test]
+fn after_a_crash_only_a_file_system_with_a_journal_is_mounted() {
+    isolated(|| {
+        let (rig, _disk) = formatted("");
+        for (feature, want) in [("has_journal", Done), ("^has_journal", Failed(Unclean))] {
+            sh(&format!("mkfs.ext4 -qF -O {feature} /run/image"));
+            rig.expect(Start, Done);
+            sh("sync --file-system /run/www; cp /run/image /run/crashed");
+            rig.expect(Stop, Done);
+            sh("dd if=/run/crashed of=/run/image conv=notrunc");
+            // While its owner has it mounted, it looks the same to a standby.
+            rig.expect(Probe, Done);
+            rig.expect(Start, want);
+            rig.expect(Stop, Done);
+        }
     });
 }
 
@@ -272,24 +314,23 @@ fn the_protection_of_ext4_stops_a_second_mount() {
 fn the_protection_of_ext4_is_advised_against_only_in_a_volume_group() {
     isolated(|| {
         let (mut rig, disk) = formatted("");
-        // The real one would wait.
-        script("/usr/local/sbin/fsck.ext4", "exit 8");
+        // The kernel refuses this option before it would wait.
+        let Kind::Mount { options, .. } = &mut rig.task.kind else { unreachable!() };
+        *options = text("unknown");
         sh("mkfs.ext4 -qF -b 1024 -O mmp /run/disk");
         (rig.task.dependent, rig.task.emulated) = (true, true);
-        assert_eq!(rig.expect(Start, Failed(Exit(8))), "");
+        let lines = rig.expect(Start, Failed(MountRefused));
+        assert!(lines.contains("kernel: ext4: Unknown parameter 'unknown'") && !lines.contains("mmp"), "{lines}");
         pretend_mapped(&disk, "LVM-1");
-        assert!(rig.expect(Start, Failed(Exit(8))).contains("tune2fs -O ^mmp"));
+        assert!(rig.expect(Start, Failed(MountRefused)).contains("tune2fs -O ^mmp"));
         rig.task.dependent = false;
-        assert_eq!(rig.expect(Start, Failed(Exit(8))), "");
+        assert!(!rig.expect(Start, Failed(MountRefused)).contains("mmp"));
 
         let block: u64 = sh("dumpe2fs -h /run/disk | sed -n 's/^MMP block number://p'").parse().unwrap();
         let image = File::options().write(true).open("/run/image").unwrap();
         let set_sequence = |sequence: u32| image.write_all_at(&sequence.to_le_bytes(), block * 1024 + 4).unwrap();
         set_sequence(1);
-        assert!(rig.expect(Start, Failed(Exit(8))).ends_with("a wait of 33 s"));
-        let other_node = format!("printf 2 | dd of=/run/image bs=1 seek={} conv=notrunc; exit 8", block * 1024 + 4);
-        script("/usr/local/sbin/fsck.ext4", &other_node);
-        assert!(rig.expect(Start, Failed(Busy)).ends_with("unmount it there"));
+        assert!(rig.expect(Start, Failed(MountRefused)).contains("a wait of 22 s"));
         set_sequence(0xe24d_4d50);
         assert!(rig.expect(Start, Failed(Busy)).contains("clear_mmp"));
     });

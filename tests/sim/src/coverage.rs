@@ -64,6 +64,7 @@ kinds! {
     "resource found" = Event::ResourceDone { outcome: Outcome::Found, .. },
     "exclusive resource found" = Event::ResourceDone { outcome: Outcome::FoundExclusive, .. },
     "resource done after an error" = Event::ResourceDone { outcome: Outcome::DoneAfterIoError, .. },
+    "resource marked as having errors" = Event::ResourceDone { outcome: Outcome::DoneWithErrorMark, .. },
     "resource failed" = Event::ResourceDone { outcome: Outcome::Failed(_), .. },
 }
 

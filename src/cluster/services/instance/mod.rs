@@ -142,6 +142,8 @@ pub(super) struct Instance {
     held: ResourceSet,
     /// The resources that are started.
     started: ResourceSet,
+    /// The resources whose last operation was a check that found a mark of errors.
+    error_marks: ResourceSet,
     stopping: Stopping,
     in_flight: Option<InFlight>,
     /// When each resource is due for its next check, or for another attempt to stop it.
@@ -168,6 +170,7 @@ impl Instance {
             since_ms: 0,
             held: ResourceSet::EMPTY,
             started: ResourceSet::EMPTY,
+            error_marks: ResourceSet::EMPTY,
             stopping: Stopping::default(),
             in_flight: None,
             due_ms: [0; RESOURCES_MAX],
@@ -224,6 +227,7 @@ impl Instance {
             was_here: self.was_here,
             was_well: self.stopping.was_well,
             overdue: self.in_flight.filter(|it| it.overdue_ms.is_none()).map(|in_flight| in_flight.resource),
+            error_mark: self.error_marks.first().map(|index| index as u8),
             finding: self.finding(),
             record: match self.state {
                 _ if !self.untried.is_empty() => Record::Untried,

@@ -99,13 +99,15 @@ impl Instance {
         let excused = excused || (may_block && outcome == Outcome::Failed(Fault::TimedOut));
         self.in_flight = None;
         let failure = match outcome {
-            Outcome::Done | Outcome::DoneAfterIoError | Outcome::Found | Outcome::FoundExclusive => None,
+            Outcome::Done | Outcome::DoneAfterIoError | Outcome::DoneWithErrorMark => None,
+            Outcome::Found | Outcome::FoundExclusive => None,
             Outcome::Failed(fault) => Some(Failure { resource, operation, fault }),
         };
         if operation != Operation::Probe && outcome.is_io_error() {
             self.taint(cx, effects);
         }
         let index = usize::from(resource);
+        self.error_marks.set(index, outcome == Outcome::DoneWithErrorMark);
         let check_ms = self.spec.resources[index].check_ms;
         self.due_ms[index] = match self.state {
             // A fault that is over must not look like a lasting one, which moves the service after `io_timeout_ms`.

@@ -224,7 +224,7 @@ impl World {
                     self.disks[disk].paths[node].gave_up = outcome == Outcome::Done;
                 }
             }
-            (Operation::Check, Outcome::Done) => {
+            (Operation::Check, Outcome::Done | Outcome::DoneWithErrorMark) => {
                 host.reasons.passed(service, resource);
                 self.services.checked.insert(resource);
             }
@@ -291,6 +291,7 @@ impl World {
             Start | Check if !endpoint && (disk.unmapped_until > self.now || path.errors == 1_000_000) => EIO,
             Start if !endpoint && !disk.target.lets_write(self.nexus_of(node, index)) => EIO,
             Check if !held.is_some_and(|held| held.works) || (endpoint && !self.has_lease(node)) => Fault::NotRunning,
+            Check if is_mount(job.resource) && has(Defect::NeedsRepair) => return Some(Outcome::DoneWithErrorMark),
             _ => return Some(Outcome::Done),
         };
         Some(Outcome::Failed(fault))

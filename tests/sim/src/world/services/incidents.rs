@@ -35,7 +35,7 @@ pub enum Defect {
     SaysRunning,
     /// The system starts it at boot.
     Enabled,
-    /// Its start makes progress, and does not end.
+    /// Its start makes progress, and does not end. A mount that is started already is marked as having errors.
     NeedsRepair,
     /// Its check has this result.
     CheckSays(Fault),
