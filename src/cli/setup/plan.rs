@@ -23,6 +23,10 @@ use crate::disk::Expect;
 
 /// The package that `repack.sh` builds.
 const REPACKED: &str = "/run/quorate-copy.deb";
+/// Without `errors=panic`, Linux before 6.19 releases a lock whose data it has failed to write (`do_xmote` in
+/// fs/gfs2/glock.c). Without the last option, systemd gives up a disk that is 90 s late, as after a power cut.
+const GFS2_OPTIONS: &str = "noatime,nosuid,nodev,errors=panic,_netdev,nofail,\
+                            x-systemd.requires=quorate-active.target,x-systemd.device-timeout=0";
 
 /// The starting point of a configuration.
 pub enum Origin {
@@ -349,10 +353,8 @@ impl Planner<'_> {
                  the file system."
             ));
         }
-        // Without the last one, systemd gives up a disk that is 90 s late, as after a power cut.
-        let options =
-            "noatime,nosuid,nodev,_netdev,nofail,x-systemd.requires=quorate-active.target,x-systemd.device-timeout=0";
-        let line = append(&format!("LABEL={} {directory} gfs2 {options} 0 0", self.storage.gfs2_label()), "/etc/fstab");
+        let line =
+            append(&format!("LABEL={} {directory} gfs2 {GFS2_OPTIONS} 0 0", self.storage.gfs2_label()), "/etc/fstab");
         plan.on_each(self.machines, &format!("Add {directory} to /etc/fstab"), Action::Run, &|machine| {
             lacks_fstab_line(self.storage.choices, machine)
                 .then(|| format!("mkdir -p {directory}\n{line}sync /etc/fstab"))

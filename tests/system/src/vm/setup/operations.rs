@@ -57,12 +57,10 @@ fn file_system(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
 
 fn panic_on_errors(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
     admin.follow(story, GFS2, "Panic on errors")?;
-    for step in ["a write fails on node 1 after the remount", "a write fails again after its reboot"] {
+    for step in ["a write fails on node 1", "a write fails again after its reboot"] {
         story.step(step, |story| panics_after_failed_write(story, admin))?;
     }
-    // From the next mount on, the other trials have the options that setup writes.
-    let restore = "sed -i s/errors=panic,// /etc/fstab && sync /etc/fstab && systemctl daemon-reload";
-    THREE.iter().try_for_each(|&id| admin.check(id, restore).map(drop))
+    Ok(())
 }
 
 /// Node 1 must panic without beginning to withdraw, and the others must keep what it has synced.
