@@ -49,6 +49,11 @@ install -D -m 644 -t usr/share/licenses/quorate usr/share/doc/quorate/copyright 
 install -D -m 644 -t usr/share/licenses/cockpit-quorate usr/share/doc/quorate/copyright
 find . -exec touch --no-dereference --date=@$SOURCE_DATE_EPOCH {} +
 
+%pre
+[ "$1" != 1 ] || exit 0
+set -- upgrade
+@preinst@
+
 %post
 versions=$1
 set -- configure

@@ -5,7 +5,7 @@
 //! | sender | sends |
 //! |---|---|
 //! | client | one line, like `status json\n` |
-//! | agent | `quorate 1 <exit code>\n`, the answer, a NUL byte, end of stream |
+//! | agent | `quorate 2 <exit code>\n`, the answer, a NUL byte, end of stream |
 //!
 //! The answer to a console's command is its output; any other is a `Reply`. Without the NUL it is incomplete.
 //!
@@ -45,7 +45,7 @@ pub const TRAILER: u8 = 0;
 
 /// Writes the first line of an answer.
 pub fn head(exit: Exit, out: &mut dyn Write) -> fmt::Result {
-    writeln!(out, "{NAME} 1 {}", exit.code())
+    writeln!(out, "{NAME} 2 {}", exit.code())
 }
 
 /// Whether this user may control the agent: root and the agent's own user may.
@@ -184,9 +184,9 @@ fn not_ours(path: &Path) -> Failure {
     (Exit::Usage, format!("{} is not an agent of this version", path.display()))
 }
 
-/// `quorate 1 <exit code>`
+/// `quorate 2 <exit code>`
 fn read_head(head: &str) -> Option<Exit> {
-    Exit::from_code(head.strip_prefix("quorate 1 ")?.parse().ok()?)
+    Exit::from_code(head.strip_prefix("quorate 2 ")?.parse().ok()?)
 }
 
 #[cfg(test)]
@@ -207,7 +207,7 @@ mod tests {
         let mut text = String::new();
         head(Exit::Permission, &mut text).unwrap();
         assert_eq!(read_head(text.lines().next().unwrap()), Some(Exit::Permission));
-        assert_eq!(read_head("quorate 2 0"), None);
-        assert_eq!(read_head("quorate 1 99"), None);
+        assert_eq!(read_head("quorate 1 0"), None);
+        assert_eq!(read_head("quorate 2 99"), None);
     }
 }

@@ -21,7 +21,7 @@ use crate::base::limits::BLOB_BYTES_MAX;
 pub const MAGIC: [u8; 4] = *b"QRTC";
 /// The format; see docs/internals/formats.md. Postcard is not self-describing, so any change of [`Cluster`] is a new
 /// one.
-pub const VERSION: u16 = 1;
+pub const VERSION: u16 = 2;
 
 const HEAD: usize = 12;
 const TAIL: usize = 4;
@@ -62,8 +62,8 @@ impl fmt::Display for BlobError {
             ),
             BlobError::Version(found) => write!(
                 f,
-                "the compiled configuration has format {found}, and this version reads {VERSION}; compile it with the \
-                 version that the nodes run"
+                "the compiled configuration has format {found}, and this version reads {VERSION}; compile it again \
+                 with this version, as `quorate setup` does"
             ),
             BlobError::Crc => f.write_str("the compiled configuration is damaged (wrong checksum); rebuild the image"),
             BlobError::Payload => f.write_str(
@@ -128,6 +128,14 @@ pub fn decode(bytes: &[u8]) -> Result<Cluster, BlobError> {
     let Ok((cluster, [])) = postcard::take_from_bytes(&bytes[HEAD..end]) else { return Err(BlobError::Payload) };
     accept(&cluster)?;
     Ok(cluster)
+}
+
+/// The name of the cluster in a blob of quorate 0.1, whose first field it is. `None` for any other bytes.
+pub fn cluster_name_in_format_1(bytes: &[u8]) -> Option<&str> {
+    if !bytes.strip_prefix(&MAGIC)?.starts_with(&1u16.to_le_bytes()) {
+        return None;
+    }
+    postcard::from_bytes(bytes.get(HEAD..)?).ok()
 }
 
 /// Checks the configuration, and that the nodes are sorted.

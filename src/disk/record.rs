@@ -17,7 +17,7 @@ pub(super) const CRC_OFFSET: usize = RECORD_BYTES - 4;
 const TAG_OFFSET: usize = CRC_OFFSET - TAG_BYTES;
 
 /// The format version. Readers check it before any other field.
-pub const VERSION: u16 = 1;
+pub const VERSION: u16 = 2;
 
 /// Why a record is invalid. Checked in the order of the variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

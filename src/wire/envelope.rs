@@ -28,7 +28,7 @@ use crate::base::{ClusterId, Incarnation, Key, NodeId, Nonce};
 /// First bytes of every frame.
 pub const MAGIC: &[u8; 3] = b"QRM";
 /// The frame format; see docs/internals/formats.md.
-pub const VERSION: u8 = 1;
+pub const VERSION: u8 = 2;
 /// Bytes before the message.
 pub const HEAD_BYTES: usize = 36;
 /// Largest encoded message in bytes.

@@ -173,14 +173,22 @@ pub(super) fn ownership(machines: &[Survey], cluster: Option<&Cluster>, plan: &m
             plan.refuse(format!("The agent of {name} does not answer. Reset that machine, or switch it off."));
             continue;
         }
-        if machine.has("agent") != running.is_some() || machine.config.is_empty() != installed.is_none() {
+        if machine.has("agent") && machine.cluster_of_0_1().is_some() {
+            plan.refuse(format!(
+                "{name} still runs quorate 0.1. Follow \"Upgrade from 0.1\" in \
+                 /usr/share/doc/quorate/guide/operations.md."
+            ));
+            continue;
+        }
+        let stored = installed.as_ref().map(|theirs| (theirs.name.as_str(), theirs.version));
+        let stored = stored.or(machine.cluster_of_0_1().map(|theirs| (theirs, 0)));
+        if machine.has("agent") != running.is_some() || machine.config.is_empty() != stored.is_none() {
             plan.refuse(format!(
                 "Cannot tell which cluster {name} belongs to. See `quorate status` and `quorate config show` there. If \
                  to none, {RELEASE}."
             ));
             continue;
         }
-        let stored = installed.as_ref().map(|theirs| (theirs.name.as_str(), theirs.version));
         let claims = [running.as_ref().map(|running| (running.cluster.as_str(), running.active.version)), stored];
         let is_foreign = |theirs: &str| cluster.is_none_or(|cluster| cluster.name != theirs);
         if let Some((theirs, _)) = claims.iter().flatten().find(|(theirs, _)| is_foreign(theirs)) {

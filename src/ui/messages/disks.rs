@@ -135,7 +135,11 @@ impl Display for Plain<HeaderFault> {
                  different key: give this node their configuration. Otherwise format it with `quorate qdisk format`",
             ),
             HeaderFault::Version(version) => {
-                write!(f, "its format version {version} is not supported by this version. Run one version on all nodes")
+                write!(
+                    f,
+                    "its format version {version} is not supported by this version. Run one version on all nodes, and \
+                     format the disk with that version"
+                )
             }
             HeaderFault::OtherCluster(id) => {
                 write!(f, "it belongs to the cluster with id {}. Check qdisk.device and cluster.id", id.0)

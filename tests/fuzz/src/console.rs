@@ -175,7 +175,7 @@ pub fn request(line: &str) {
         let mut out = heapless::String::<{ socket::ANSWER_BYTES_MAX }>::new();
         assert!(answer::answer(line, snapshot, &mut out).is_ok());
         let (head, body) = out.split_once('\n').expect("a first line");
-        let code = head.strip_prefix("quorate 1 ").and_then(|code| code.parse::<u8>().ok());
+        let code = head.strip_prefix("quorate 2 ").and_then(|code| code.parse::<u8>().ok());
         // Machine-readable queries have replies of their own.
         let SocketQuery::Typed(query) = SocketQuery::parse(line) else { return assert!(code.is_some()) };
         match query {

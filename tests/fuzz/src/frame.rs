@@ -187,7 +187,7 @@ impl Receiver {
         let (body, _) = frame.split_at(frame.len() - TAG_BYTES);
         assert_eq!(signed(&KEY, body), frame, "a frame without a valid tag was accepted");
         let number = |at: usize| u64::from_le_bytes(*body[at..].first_chunk().expect("within the header"));
-        assert_eq!(body[..4], *b"QRM\x01");
+        assert_eq!(body[..4], *b"QRM\x02");
         assert_eq!(body[4..6], CLUSTER.0.to_le_bytes());
         assert_eq!(body[6..8], [opened.from.get(), ME]);
         assert!(opened.from != node_id(ME) && PEERS.contains(opened.from));

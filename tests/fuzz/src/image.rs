@@ -115,7 +115,7 @@ fn write(input: &mut Input<'_>, unit: Unit, disk: &mut [u8]) {
 /// Whether the record has this kind, location and cluster, and a valid checksum. Independent of the product's code.
 fn belongs(record: &Record, magic: &[u8; 4], node: NodeId, copy: u8) -> bool {
     let (body, sum) = record.split_at(RECORD_BYTES - 4);
-    let head = [&magic[..], &[1, 0], &CLUSTER.0.to_le_bytes(), &[node.get(), copy]].concat();
+    let head = [&magic[..], &[2, 0], &CLUSTER.0.to_le_bytes(), &[node.get(), copy]].concat();
     body.starts_with(&head) && crc(body) == sum
 }
 
@@ -127,7 +127,7 @@ fn judge(image: &Image, read: &[u8], unit: Unit, expect: &Expect) {
     let record_at = |offset: usize| first_record(&read[offset..]);
     if let (Ok(info), false) = (image.header, image.header_damaged) {
         let first = record_at(0);
-        assert!(first.starts_with(b"QRTE\x01\0") && crc(&first[..RECORD_BYTES - 4]) == first[RECORD_BYTES - 4..]);
+        assert!(first.starts_with(b"QRTE\x02\0") && crc(&first[..RECORD_BYTES - 4]) == first[RECORD_BYTES - 4..]);
         assert!(info.uuid != 0 && first[6..8] == CLUSTER.0.to_le_bytes());
     }
     for node in (0..NODES_MAX).filter_map(NodeId::from_index) {

@@ -26,7 +26,7 @@ pub fn record(bytes: &[u8]) {
     all(&record);
     for magic in [b"QRTE", b"QSLT", config_area::MAGIC] {
         record[..4].copy_from_slice(magic);
-        record[4..6].copy_from_slice(&1u16.to_le_bytes());
+        record[4..6].copy_from_slice(&2u16.to_le_bytes());
         seal(&mut record);
         all(&record);
     }
@@ -49,7 +49,7 @@ fn all(record: &Record) -> u32 {
         Some(error) => assert!(!error.to_string().contains('\n')),
         None => {
             accepted += 1;
-            assert_eq!(record[..6], *[&magic[..], &[1, 0]].concat());
+            assert_eq!(record[..6], *[&magic[..], &[2, 0]].concat());
             assert_eq!(record[CRC_OFFSET..], crc(&record[..CRC_OFFSET]), "accepted without a valid checksum");
             // The tag after the value is not part of it.
             let value = ..CRC_OFFSET - TAG_BYTES;

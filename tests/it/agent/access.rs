@@ -209,7 +209,7 @@ fn silent_connections_of_the_read_group_delay_no_other() {
     let last = &mut silent[8];
     last.write_all(b"status\n").unwrap();
     last.read_to_string(&mut text).unwrap();
-    assert!(text.starts_with("quorate 1 0\n"), "{text}");
+    assert!(text.starts_with("quorate 2 0\n"), "{text}");
 }
 
 /// The agent's memory contains the cluster key, so neither ptrace(2) nor a core dump may reveal it.

@@ -122,7 +122,7 @@ fn a_requested_reset_is_recorded_before_it_happens() {
     ask.write_all(b"reboot now\n").unwrap();
     let mut text = String::new();
     ask.read_to_string(&mut text).unwrap();
-    assert_eq!(text, "quorate 1 0\nResetting this machine.\n\0");
+    assert_eq!(text, "quorate 2 0\nResetting this machine.\n\0");
     agent.wait_line("An operator requested `reboot now`.");
     assert_eq!(agent.child.wait().unwrap().code(), Some(Exit::SelfFence.code().into()));
 }

@@ -33,9 +33,9 @@ fn listen(what: &str) -> (String, UnixListener) {
 }
 
 /// Replies as the agent of the first release writes them. Later commands must still understand these.
-const DONE: &[u8] = b"quorate 1 0\n{\"text\":\"\",\"state\":\"done\"}\n";
-const WAITING: &[u8] = b"quorate 1 0\n{\"text\":\"not yet\",\"state\":\"waiting\"}\n";
-const LEFT: &[u8] = b"quorate 1 0\n{\"text\":\"\",\"state\":\"done\",\"value\":{\"exits\":false}}\n";
+const DONE: &[u8] = b"quorate 2 0\n{\"text\":\"\",\"state\":\"done\"}\n";
+const WAITING: &[u8] = b"quorate 2 0\n{\"text\":\"not yet\",\"state\":\"waiting\"}\n";
+const LEFT: &[u8] = b"quorate 2 0\n{\"text\":\"\",\"state\":\"done\",\"value\":{\"exits\":false}}\n";
 
 /// The agent's reply to `config running`.
 fn running(toml: &str) -> &'static [u8] {
@@ -69,16 +69,16 @@ fn serve_all(what: &str, answers: Vec<&'static [u8]>) -> (String, std::thread::J
 
 #[test]
 fn the_exit_code_comes_from_the_answer() {
-    let (name, server) = serve("ok", b"quorate 1 0\nQuorum: 5\n");
+    let (name, server) = serve("ok", b"quorate 2 0\nQuorum: 5\n");
     assert_eq!(quorate(&["status", "--json", "--socket", &name]), (Some(0), "Quorum: 5\n".into(), String::new()));
     assert_eq!(server.join().unwrap(), "status json\n");
-    let (name, server) = serve("console", b"quorate 1 0\n");
+    let (name, server) = serve("console", b"quorate 2 0\n");
     assert_eq!(quorate(&["nodes", "json", "--socket", &name]).0, Some(0));
     assert_eq!(server.join().unwrap(), "nodes json\n", "as on a console");
-    let (name, server) = serve("no", b"quorate 1 1\nQuorum: 5 Activity blocked\n");
+    let (name, server) = serve("no", b"quorate 2 1\nQuorum: 5 Activity blocked\n");
     assert_eq!(quorate(&["status", "-q", "--socket", &name]), (Some(1), String::new(), String::new()));
     server.join().unwrap();
-    let (name, server) = serve("permission", b"quorate 1 4\nonly root\n");
+    let (name, server) = serve("permission", b"quorate 2 4\nonly root\n");
     assert_eq!(quorate(&["qdisk", "status", "--socket", &name]), (Some(4), String::new(), "only root\n".into()));
     assert_eq!(server.join().unwrap(), "qdisk\n");
 }
@@ -167,7 +167,7 @@ The running cluster switches to this configuration, and no node restarts.
     }
     // The request is still sent to an agent of a different version whose output cannot be parsed.
     let (name, server) =
-        serve("apply-odd", b"quorate 1 0\n{\"state\":\"done\",\"text\":\"new = 1\",\"value\":{\"key\":1}}");
+        serve("apply-odd", b"quorate 2 0\n{\"state\":\"done\",\"text\":\"new = 1\",\"value\":{\"key\":1}}");
     let (code, _, err) = quorate_in(&dir, &["config", "apply", "next.toml", "--socket", &name]);
     server.join().unwrap();
     assert!(code == Some(2) && err.starts_with("Cannot show the differences: the agent's configuration: "), "{err}");
@@ -275,13 +275,13 @@ fn nobody_is_asked_about_a_request_that_would_be_refused() {
         (&["confirm-off", "my-vm9"], "may confirm-off my-vm9\n"),
         (&["leave", "--now"], "may leave now\n"),
     ] {
-        let (name, server) = serve(&format!("may-{}", args[0]), b"quorate 1 1\nNothing was done: no such node\n");
+        let (name, server) = serve(&format!("may-{}", args[0]), b"quorate 2 1\nNothing was done: no such node\n");
         let (code, out, err) = quorate(&[args, &["--socket", &name]].concat());
         assert_eq!((code, out.as_str()), (Some(1), ""), "{args:?}");
         assert_eq!(err, format!("quorate {}: Nothing was done: no such node\n", args[0]));
         assert_eq!(server.join().unwrap(), asked);
     }
-    let (name, server) = serve("may-be", b"quorate 1 0\nThe others evict it.\n");
+    let (name, server) = serve("may-be", b"quorate 2 0\nThe others evict it.\n");
     let (code, out, err) = quorate(&["fence", "my-vm3", "--socket", &name]);
     server.join().unwrap();
     assert_eq!((code, out.as_str()), (Some(2), "The others evict it.\n"));
@@ -293,7 +293,7 @@ fn only_the_whole_word_confirms() {
     for (at, (answers, is_confirmed)) in
         [(&["yes"][..], true), (&["y", "yes"], true), (&["y", "y"], false), (&["no"], false)].into_iter().enumerate()
     {
-        let (name, server) = serve(&format!("confirm-{at}"), b"quorate 1 0\nThe others evict it.\n");
+        let (name, server) = serve(&format!("confirm-{at}"), b"quorate 2 0\nThe others evict it.\n");
         let mut line = Line::new();
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
         command.args(["fence", "my-vm3", "--socket", &name]).stdin(line.theirs()).stdout(line.theirs());
@@ -385,11 +385,11 @@ fn a_link_selects_the_tool_of_rhcs() {
         let Output { status, stdout, stderr } = Command::new(&link).args(args).output().unwrap();
         (status.code(), String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap())
     };
-    let (name, server) = serve("link-clustat", b"quorate 1 1\n my-vm3 Offline\n");
+    let (name, server) = serve("link-clustat", b"quorate 2 1\n my-vm3 Offline\n");
     let answer = linked("clustat", &["--socket", &name, "-mmy-vm3"]);
     assert_eq!(answer, (Some(1), " my-vm3 Offline\n".into(), String::new()));
     assert_eq!(server.join().unwrap(), "clustat -m my-vm3\n");
-    let (name, server) = serve("link-cman", b"quorate 1 0\nNode votes: 1\n");
+    let (name, server) = serve("link-cman", b"quorate 2 0\nNode votes: 1\n");
     let answer = linked("cman_tool", &["--socket", &name, "votes"]);
     assert_eq!(answer, (Some(0), "Node votes: 1\n".into(), String::new()));
     assert_eq!(server.join().unwrap(), "cman_tool votes\n");
@@ -444,7 +444,7 @@ fn surplus_arguments_are_refused() {
 /// The agent carries out a kill and a leave, and its answer is printed.
 #[test]
 fn cman_tool_asks_the_agent_to_fence_and_to_leave() {
-    let (name, server) = serve("kill", b"quorate 1 0\nfenced\n");
+    let (name, server) = serve("kill", b"quorate 2 0\nfenced\n");
     let answer = quorate(&["cman_tool", "--socket", &name, "kill", "-n", "my-vm3"]);
     assert_eq!(answer, (Some(0), "fenced\n".into(), String::new()));
     assert_eq!(server.join().unwrap(), "fence my-vm3\n");
@@ -455,7 +455,7 @@ fn cman_tool_asks_the_agent_to_fence_and_to_leave() {
         (&["leave", "remove", "force"], true, "leave now\n"),
         (&["leave", "force", "remove"], true, "leave now\n"),
     ] {
-        let (name, server) = serve(&format!("leave-{}", args.concat()), b"quorate 1 1\nnot yet\n");
+        let (name, server) = serve(&format!("leave-{}", args.concat()), b"quorate 2 1\nnot yet\n");
         let (code, out, err) = quorate(&[&["cman_tool", "--socket", &name], args].concat());
         assert_eq!((code, out.as_str()), (Some(1), "not yet\n"), "{args:?}");
         assert_eq!(err.starts_with("cman_tool: `remove` lowers nothing here"), remove, "{args:?}: {err}");
@@ -465,13 +465,13 @@ fn cman_tool_asks_the_agent_to_fence_and_to_leave() {
 
 #[test]
 fn cman_tool_leave_w_waits() {
-    let begun: &[u8] = b"quorate 1 0\nThis node is about to leave.\n";
+    let begun: &[u8] = b"quorate 2 0\nThis node is about to leave.\n";
     let (name, server) = serve_all("leave-w", vec![begun, WAITING, LEFT]);
     let (code, out, err) = quorate(&["cman_tool", "--socket", &name, "leave", "-w"]);
     assert_eq!((code, out.as_str()), (Some(0), "This node has left the cluster.\n"), "{err}");
     assert_eq!(server.join().unwrap(), "leave\nleaving\nleaving\n");
     // A refused request is not waited for.
-    let (name, server) = serve("leave-w-refused", b"quorate 1 1\nNothing was done: votes\n");
+    let (name, server) = serve("leave-w-refused", b"quorate 2 1\nNothing was done: votes\n");
     let (code, _, err) = quorate(&["cman_tool", "--socket", &name, "leave", "-w", "-t", "5"]);
     assert_eq!((code, err.as_str()), (Some(1), "cman_tool: Nothing was done: votes\n"));
     server.join().unwrap();
@@ -494,12 +494,12 @@ fn cman_tool_kill_fences_nodes_one_by_one() {
             })
         };
         let disk = serde_json::json!({ "id": 0, "name": "/dev/sdb", "state": "online" });
-        format!("quorate 1 0\n{}", serde_json::json!({ "nodes": [node(1), node(2), node(3), disk] })).leak().as_bytes()
+        format!("quorate 2 0\n{}", serde_json::json!({ "nodes": [node(1), node(2), node(3), disk] })).leak().as_bytes()
     }
     let (all_in, two_out) = (nodes(&[]), nodes(&[2]));
-    const BEGUN: &[u8] = b"quorate 1 0\nThe others put it out.\n";
-    const FENCED: &[u8] = b"quorate 1 0\n{\"text\":\"my-vm2 is out.\",\"state\":\"done\"}";
-    const REFUSED: &[u8] = b"quorate 1 1\nNothing was done: votes\n";
+    const BEGUN: &[u8] = b"quorate 2 0\nThe others put it out.\n";
+    const FENCED: &[u8] = b"quorate 2 0\n{\"text\":\"my-vm2 is out.\",\"state\":\"done\"}";
+    const REFUSED: &[u8] = b"quorate 2 1\nNothing was done: votes\n";
     const CHECKED: &str = "nodes json";
     let kill = |what: &str, nodes: &[&str], answers: &[&'static [u8]]| {
         let (name, server) = serve_all(&format!("kill-{what}"), answers.to_vec());
@@ -547,7 +547,7 @@ fn cman_tool_kill_fences_nodes_one_by_one() {
 /// Only the agent's confirmation counts. If the agent was killed, the other nodes still have to fence this one.
 #[test]
 fn a_node_whose_agent_vanished_has_not_left() {
-    let (name, server) = serve("vanished", b"quorate 1 0\nThis node is about to leave.\n");
+    let (name, server) = serve("vanished", b"quorate 2 0\nThis node is about to leave.\n");
     let (code, out, err) = quorate(&["leave", "--yes", "--socket", &name]);
     server.join().unwrap();
     assert_eq!((code, out.as_str()), (Some(3), ""), "{err}");
@@ -555,7 +555,7 @@ fn a_node_whose_agent_vanished_has_not_left() {
         unwrapped(&err).contains("it exited before confirming that this node left; see `fences` on another node"),
         "{err}"
     );
-    let answers: [&'static [u8]; 3] = [b"quorate 1 0\nThis node is about to leave.\n", WAITING, LEFT];
+    let answers: [&'static [u8]; 3] = [b"quorate 2 0\nThis node is about to leave.\n", WAITING, LEFT];
     let (name, server) = serve_all("leaves", answers.to_vec());
     let (code, out, err) = quorate(&["leave", "--yes", "--socket", &name]);
     assert_eq!(server.join().unwrap(), "leave\nleaving\nleaving\n");
@@ -566,8 +566,8 @@ fn a_node_whose_agent_vanished_has_not_left() {
 #[test]
 fn an_unknown_member_is_ignored_and_an_unknown_state_is_no_success() {
     for (state, code) in [("done", 0), ("postponed", 1)] {
-        let reply = format!("quorate 1 0\n{{\"text\":\"\",\"state\":\"{state}\",\"new\":[1]}}");
-        let (name, server) = serve_all(state, vec![b"quorate 1 0\nAccepted.\n", reply.leak().as_bytes()]);
+        let reply = format!("quorate 2 0\n{{\"text\":\"\",\"state\":\"{state}\",\"new\":[1]}}");
+        let (name, server) = serve_all(state, vec![b"quorate 2 0\nAccepted.\n", reply.leak().as_bytes()]);
         assert_eq!(quorate(&["fence", "2", "--yes", "--socket", &name]).0, Some(code), "{state}");
         server.join().unwrap();
     }

@@ -195,7 +195,11 @@ fn hook_gauge_and_check_tell_a_death_and_not_a_leave() {
     assert_eq!(reply.state, Progress::Waiting);
     wait_check(
         0,
-        "QUORATE OK - unless this lasts: this node runs quorate 0.1.0 until it is restarted; 9.9.9 is installed",
+        concat!(
+            "QUORATE OK - unless this lasts: this node runs quorate ",
+            env!("CARGO_PKG_VERSION"),
+            " until it is restarted; 9.9.9 is installed"
+        ),
     );
     assert_eq!(lab.quorate(1, &["check", "--mistake"]).0, Some(3));
 }

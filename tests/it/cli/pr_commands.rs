@@ -56,7 +56,7 @@ impl Scratch {
 
 /// The answer of an agent with these data disks.
 fn owns(disks: &[&str]) -> String {
-    format!("quorate 1 0\n{}\0", serde_json::json!({ "state": "done", "text": "", "value": disks }))
+    format!("quorate 2 0\n{}\0", serde_json::json!({ "state": "done", "text": "", "value": disks }))
 }
 
 /// Starts a server that gives every client the same answer. Returns its socket and the requests.
@@ -162,7 +162,7 @@ fn a_disk_of_the_local_agent_is_not_changed() {
     let forced = format!("forced register {}\n", disk.0.display());
     assert_eq!(*asked.lock().unwrap(), ["data\n", "data\n", "data\n", &forced]);
     // If the agent does not understand the question, no disk may be changed.
-    let (name, _) = agent("other-version", "quorate 1 2\nthe agent does not know this request\n\0".into());
+    let (name, _) = agent("other-version", "quorate 2 2\nthe agent does not know this request\n\0".into());
     let (code, _, err) = disk.pr_beside(&name, "register --key 1");
     assert!(code == Some(2) && unwrapped(&err).contains("--force skips this check"), "{err}");
     // Nor if its list is cut off.

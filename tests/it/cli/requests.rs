@@ -54,7 +54,7 @@ fn console_and_socket_give_the_same_answer() {
         let (mut rendered, mut answered) = (String::new(), String::new());
         render(Topic::Nodes, Form::Text, snapshot, &mut rendered).unwrap();
         answer::answer("nodes", snapshot, &mut answered).unwrap();
-        assert_eq!(answered, format!("quorate 1 0\n{rendered}"));
+        assert_eq!(answered, format!("quorate 2 0\n{rendered}"));
         for shell in [false, true] {
             let mut list = String::new();
             usage::help(shell, &mut list).unwrap();
@@ -69,7 +69,7 @@ fn the_answer_carries_the_exit_code() {
     let code = |status: &Status, request: &str| {
         let mut text = String::new();
         with(status, &cluster, |snapshot| answer::answer(request, snapshot, &mut text)).unwrap();
-        text.lines().next().unwrap().strip_prefix("quorate 1 ").unwrap().parse::<u8>().unwrap()
+        text.lines().next().unwrap().strip_prefix("quorate 2 ").unwrap().parse::<u8>().unwrap()
     };
     assert_eq!(code(&active(), "status json"), Exit::Ok.code());
     assert_eq!(code(&blocked(), "status"), Exit::No.code());
@@ -174,18 +174,18 @@ fn a_pending_request_or_departure_refuses_others() {
             answer::answer(line, &Snapshot { agent: &agent, ..*snapshot }, &mut answer).unwrap();
             answer
         };
-        assert!(answer("fence my-vm3", false, None).starts_with("quorate 1 0\n"));
+        assert!(answer("fence my-vm3", false, None).starts_with("quorate 2 0\n"));
         for line in
             ["fence my-vm3", "confirm-off my-vm3", "leave", "leave now", "reboot", "config apply /run/new.config"]
         {
             let printed = answer(line, true, None);
             assert!(
-                printed.starts_with("quorate 1 1\nNothing was done: another request was just accepted"),
+                printed.starts_with("quorate 2 1\nNothing was done: another request was just accepted"),
                 "{line}: {printed}"
             );
         }
         let printed = answer("fence my-vm3", false, Some(Leaving::Closing));
-        assert!(printed.starts_with("quorate 1 1\nNothing was done: this node is already leaving"), "{printed}");
+        assert!(printed.starts_with("quorate 2 1\nNothing was done: this node is already leaving"), "{printed}");
     });
 }
 

@@ -118,7 +118,7 @@ fn answer(request: &str, status: &Status, cluster: &Cluster) -> (Exit, String) {
     let mut text = String::new();
     with(status, cluster, |snapshot| answer::answer(request, snapshot, &mut text).unwrap());
     let (head, text) = text.split_once('\n').unwrap();
-    let code = head.strip_prefix("quorate 1 ").unwrap().parse().unwrap();
+    let code = head.strip_prefix("quorate 2 ").unwrap().parse().unwrap();
     (Exit::from_code(code).unwrap(), text.to_owned())
 }
 
@@ -253,7 +253,7 @@ fn config_status_as_json() {
         answer::answer("config status --json", &Snapshot { agent: &agent, ..*snapshot }, &mut object).unwrap();
     });
     let (head, object) = object.split_once('\n').unwrap();
-    assert_eq!((head, object.matches('\n').count()), ("quorate 1 1", 1));
+    assert_eq!((head, object.matches('\n').count()), ("quorate 2 1", 1));
     let value: serde_json::Value = serde_json::from_str(object).unwrap();
     assert_eq!((&value["schema"], &value["kind"]), (&1.into(), &"config-status".into()));
     golden("config-status.json", &format!("{}\n", crate::support::text::sorted_json(&value)));

@@ -229,7 +229,7 @@ fn start_rewording(lab: &Lab) -> String {
                 Ok(mut json) => (reword_members(&mut json, false), json.to_string()).1,
                 Err(_) => reword(&body),
             };
-            let _ = write!(stream, "quorate 1 {}\n{body}\0", exit.code());
+            let _ = write!(stream, "quorate 2 {}\n{body}\0", exit.code());
         }
     });
     own

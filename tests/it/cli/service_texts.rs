@@ -159,7 +159,7 @@ impl World {
     fn ask(&self, line: &str) -> (Exit, String) {
         let mut text = String::new();
         self.with_snapshot(|snapshot| answer::answer(line, snapshot, &mut text)).unwrap();
-        let (code, text) = text.strip_prefix("quorate 1 ").unwrap().split_once('\n').unwrap();
+        let (code, text) = text.strip_prefix("quorate 2 ").unwrap().split_once('\n').unwrap();
         (Exit::from_code(code.parse().unwrap()).unwrap(), text.to_owned())
     }
 }

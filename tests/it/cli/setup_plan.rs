@@ -84,6 +84,10 @@ impl World {
                 let file = self.file.as_mut().filter(|file| file.contains(old)).expect(old);
                 *file = file.replacen(old, &new.replace("\\n", "\n"), 1);
             }
+            ("of-0.1", name) => {
+                let config = [b"QRTC\x01\0\0\0\0\0\0\0", &[name.len() as u8][..], name.as_bytes()].concat();
+                self.change_all(&format!("* -config; * +config {}", hex(&config)));
+            }
             ("no-file", _) => self.file = None,
             ("off", _) => drop(self.machines.pop()),
             ("fresh", _) => self.machines.push(fresh(self.machines.len() + 1)),

@@ -81,8 +81,8 @@ fn damaged_blobs_are_refused() {
         assert!(blob::decode(&good[..at]).is_err(), "a blob truncated to {at} bytes was accepted");
     }
     let mut other = good.clone();
-    other[4] = 2;
-    assert_eq!(blob::decode(&other), Err(blob::BlobError::Version(2)));
+    other[4] = 1;
+    assert_eq!(blob::decode(&other), Err(blob::BlobError::Version(1)));
     // These files are the source of a blob, not a blob.
     for file in ["configs/five-node.toml", "configs/two-node.toml"] {
         let text = std::fs::read(file).unwrap();

@@ -36,7 +36,7 @@ fn config_status_equals_the_answer_of_the_socket() {
             reported.push_str(&session.reported);
         });
     }
-    assert_eq!(codes, ["quorate 1 0", "quorate 1 1", "quorate 1 1"]);
+    assert_eq!(codes, ["quorate 2 0", "quorate 2 1", "quorate 2 1"]);
     let rotated = Cluster { previous_key: Some([9; 32]), ..cluster() };
     with(&active(), &rotated, |snapshot| {
         for old_key in [NodeSet::EMPTY, NodeSet(1 << 2)] {
@@ -251,7 +251,7 @@ fn unsupported_commands_are_refused_with_a_remedy() {
             session.step(line, format!("{line}\r").as_bytes());
             let mut answer = String::new();
             answer::answer(line, session.snapshot, &mut answer).unwrap();
-            assert!(answer.starts_with("quorate 1 1\n"), "{answer}");
+            assert!(answer.starts_with("quorate 2 1\n"), "{answer}");
         }
         session.step("expected", b"expected\r");
         assert_eq!(session.asked.last(), Some(&Query::Show(Topic::Votes, Form::Text)));

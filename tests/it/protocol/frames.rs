@@ -302,7 +302,7 @@ fn refused_frames_are_counted_by_reason() {
         (good[..HEAD_BYTES + TAG_BYTES].to_vec(), Refusal::Length),
         (vec![0; FRAME_BYTES_MAX + 1], Refusal::Length),
         (with(0, b'X'), Refusal::Magic),
-        (with(3, 2), Refusal::Version),
+        (with(3, 1), Refusal::Version),
         (with(4, 0), Refusal::Cluster),
         (with(7, 3), Refusal::Receiver),
         (with(6, 1), Refusal::Own),

@@ -298,7 +298,7 @@ fn the_first_fault_of_a_header_is_reported() {
     assert_eq!(judge(&signed(good)), Ok(HeaderInfo { uuid: samples::header().uuid, adopted: false }));
     assert_eq!(judge(&good), Err(HeaderFault::Unsigned));
     assert_eq!(judge(&BLANK), Err(HeaderFault::NotAQdisk));
-    assert_eq!(judge(&forged(&good, 4, &[2, 0])), Err(HeaderFault::Version(2)));
+    assert_eq!(judge(&forged(&good, 4, &[1, 0])), Err(HeaderFault::Version(1)));
     let mut rotted = good;
     rotted[100] ^= 1;
     assert_eq!(judge(&rotted), Err(HeaderFault::Corrupt));

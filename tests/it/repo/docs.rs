@@ -87,7 +87,7 @@ fn packages_are_named_with_this_version() {
     for (path, text) in documents() {
         let packages =
             text.split_whitespace().filter(|word| word.ends_with("_amd64.deb") || word.ends_with(".x86_64.rpm"));
-        let is_outdated = |word: &&str| !word.contains(env!("CARGO_PKG_VERSION"));
+        let is_outdated = |word: &&str| !word.contains(&env!("CARGO_PKG_VERSION").replace('-', "~"));
         outdated.extend(packages.filter(is_outdated).map(|word| format!("{}: {word}", path.display())));
     }
     assert_none("packages of another version", outdated);

@@ -390,7 +390,7 @@ pub fn with_plocks<T>(
 pub fn reply<T: serde::de::DeserializeOwned>(query: &str, snapshot: &Snapshot<'_>) -> quorate::api::Reply<T> {
     let mut answer = String::new();
     quorate::ui::answer::answer(query, snapshot, &mut answer).unwrap();
-    serde_json::from_str(answer.strip_prefix("quorate 1 0\n").expect(&answer)).unwrap()
+    serde_json::from_str(answer.strip_prefix("quorate 2 0\n").expect(&answer)).unwrap()
 }
 
 /// Puts a key of another cluster on the first data disk.

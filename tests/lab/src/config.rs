@@ -8,7 +8,7 @@ use argh::FromArgs;
 use quorate::base::{ClusterId, mac};
 use quorate::cli::disk::qdisk::{FormatCommand, Wanted, format};
 use quorate::config::build::LAB_TIMING;
-use quorate::config::{Cluster, DataDisk, TIMING, Timing, Workload, check, defaults};
+use quorate::config::{Cluster, DataDisk, TIMING, Timing, Workload, check, defaults, show};
 use quorate_guest::writer;
 use xtask::build;
 use xtask::config::{Source, blob};
@@ -21,6 +21,19 @@ pub const WRITER: &str = "/usr/bin/writer";
 pub fn writer_at(guest: &Path) -> Result<Workload> {
     let argv = format!("{}\0{}", guest.display(), writer::VERB);
     Ok(Workload::Program(argv.as_str().try_into().with_context(|| format!("{} is too long", guest.display()))?))
+}
+
+/// The configuration as a TOML file.
+pub fn toml(cluster: &Cluster) -> Result<String> {
+    let mut text = String::new();
+    show::toml(cluster, &mut text)?;
+    // The product's output omits the keys, which come in this order.
+    let signing_key = cluster.qdisk.as_ref().map(|qdisk| qdisk.signing_key);
+    for key in [Some(cluster.key), cluster.previous_key, signing_key].into_iter().flatten() {
+        let key: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
+        text = text.replacen(show::KEY_SET, &key, 1);
+    }
+    Ok(text)
 }
 
 /// A configuration with modifications for a trial.

@@ -46,6 +46,7 @@ pub fn debian() -> Result<String> {
     };
     let entry = |Entry { version, date, text }: &Entry| {
         let (items, date): (String, _) = (text.lines().filter_map(item).collect(), formatted(date, "--rfc-email")?);
+        let version = super::version_of(version);
         Ok(format!("quorate ({version}) unstable; urgency=medium\n\n{items}\n -- {AUTHORS}  {date}\n"))
     };
     Ok(entries()?.iter().map(entry).collect::<Result<Vec<_>>>()?.join("\n"))

@@ -42,7 +42,7 @@ impl Deb {
 
 /// Builds the binary and both packages. Returns their paths.
 pub fn both(dir: &Path) -> Result<[PathBuf; 2]> {
-    let path = |name: &str, machine: &str| dir.join(format!("{name}_{}_{machine}.deb", env!("CARGO_PKG_VERSION")));
+    let path = |name: &str, machine: &str| dir.join(format!("{name}_{}_{machine}.deb", super::version()));
     let (agent, page) = (path("quorate", "amd64"), path("cockpit-quorate", "all"));
     write(&build::binary()?, &agent)?;
     pack("cockpit-quorate", "cockpit", &page, |_| Ok(()))?;
@@ -95,7 +95,7 @@ fn pack(name: &str, source: &str, out: &Path, add: impl FnOnce(&Path) -> Result<
     process::output(Command::new("sh").args(["-c", sums]).current_dir(&tree))?;
     let control = tree.join("DEBIAN/control");
     let text = fs::read_to_string(&control)?;
-    let text = text.replace("@VERSION@", env!("CARGO_PKG_VERSION"));
+    let text = text.replace("@VERSION@", &super::version());
     fs::write(control, text.replace("@KIB@", &(kib(&tree)?).to_string()))?;
     // All files get the date of the release, so that the package is reproducible.
     let time = changelog::date("+%s")?;
@@ -182,7 +182,7 @@ mod tests {
         assert_eq!(fs::read_to_string(golden).unwrap(), text);
         let control = process::output(Command::new("dpkg-deb").args(["--field"]).arg(&one)).unwrap();
         let control = String::from_utf8_lossy(&control);
-        assert!(control.contains(&format!("Version: {}\n", env!("CARGO_PKG_VERSION"))), "{control}");
+        assert!(control.contains(&format!("Version: {}\n", crate::package::version())), "{control}");
         assert!(!control.contains("@KIB@"), "{control}");
     }
 

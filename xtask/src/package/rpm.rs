@@ -29,15 +29,15 @@ impl Rpm {
 /// Builds the binary and both packages. Returns their paths.
 pub fn both(dir: &Path) -> Result<[PathBuf; 2]> {
     apt::ensure_program("/usr/bin/rpmbuild", "rpm")?;
-    let (scratch, dist, version) = (tempfile::tempdir()?, paths::workspace().join("dist"), env!("CARGO_PKG_VERSION"));
+    let (scratch, dist, version) = (tempfile::tempdir()?, paths::workspace().join("dist"), super::version());
     let top = scratch.path();
     fs::create_dir(top.join("trees"))?;
     for (deb, tree) in deb::both(top)?.iter().zip(["trees/agent", "trees/page"]) {
         process::output(Command::new("dpkg-deb").arg("--raw-extract").arg(deb).arg(top.join(tree)))?;
     }
-    let spec = fs::read_to_string(dist.join("quorate.spec"))?.replace("@VERSION@", version);
+    let spec = fs::read_to_string(dist.join("quorate.spec"))?.replace("@VERSION@", &version);
     let mut spec = spec.replace("@DATE@", &changelog::date("+%a %b %d %Y")?);
-    for name in ["postinst", "prerm", "postrm"] {
+    for name in ["preinst", "postinst", "prerm", "postrm"] {
         let script = fs::read_to_string(dist.join("debian/DEBIAN").join(name))?.replace('%', "%%");
         // Like Debian's helper, an upgrade keeps a unit disabled. rpm counts the installed versions.
         let script = script.replace("deb-systemd-helper", "[ $versions != 1 ] || systemctl");

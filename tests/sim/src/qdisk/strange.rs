@@ -3,7 +3,7 @@
 use quorate::base::{ClusterId, Incarnation, NodeId, NodeSet, Nonce, Phase, Term};
 use quorate::disk::header::{self, Header};
 use quorate::disk::layout::Unit;
-use quorate::disk::record::Record;
+use quorate::disk::record::{Record, VERSION};
 use quorate::disk::{NodeFlags, Slot, slot};
 
 /// The kind of the foreign disk.
@@ -92,7 +92,7 @@ impl Strange {
                 disk.copy_from_slice(ours);
                 header::encode(&header, unit, first(disk));
                 // Readers check the version before the checksum, so the checksum need not match.
-                return disk[4..6].copy_from_slice(&2_u16.to_le_bytes());
+                return disk[4..6].copy_from_slice(&(VERSION + 1).to_le_bytes());
             }
             Strange::Rhcs => {
                 disk[..4].copy_from_slice(&0x00de_bb1e_u32.to_le_bytes());
@@ -178,7 +178,7 @@ mod tests {
                         (HeaderFault::OtherSettings, Some(Signature::Quorate))
                     }
                     Strange::OtherLabel => (HeaderFault::OtherLabel, Some(Signature::Quorate)),
-                    Strange::OtherVersion => (HeaderFault::Version(2), Some(Signature::Quorate)),
+                    Strange::OtherVersion => (HeaderFault::Version(VERSION + 1), Some(Signature::Quorate)),
                     Strange::Rhcs => (HeaderFault::NotAQdisk, Some(Signature::RhcsQdisk)),
                     Strange::Sbd => (HeaderFault::NotAQdisk, Some(Signature::Sbd)),
                     Strange::Ext4 => (HeaderFault::NotAQdisk, Some(Signature::Ext4)),

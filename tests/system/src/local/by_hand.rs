@@ -108,9 +108,9 @@ fn one_of_three_at_once(cluster: &mut Cluster, by: u8, victim: u8, other: u8) ->
         let mut printed = String::new();
         stream.read_to_string(&mut printed)?;
         let head = match number {
-            0 => "quorate 1 0\nThe other members are evicting that node",
-            1 | 8 => "quorate 1 1\nNothing was done: another request was just accepted",
-            _ => "quorate 1 0\n",
+            0 => "quorate 2 0\nThe other members are evicting that node",
+            1 | 8 => "quorate 2 1\nNothing was done: another request was just accepted",
+            _ => "quorate 2 0\n",
         };
         ensure!(printed.starts_with(head), "{number}: {printed}");
     }

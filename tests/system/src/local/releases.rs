@@ -1,37 +1,64 @@
-//! Agents of the last release and of this commit in one cluster, as during an upgrade.
+//! An agent of 0.1.0 that was forgotten in an upgrade, beside a cluster of this commit.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use fs_err as fs;
-use quorate_lab::acceptance;
-use quorate_lab::local::{Cluster, Options, Processes};
-use quorate_lab::story::Story;
-use quorate_lab::watch::Watch;
+use quorate::config::blob;
+use quorate_lab::config;
+use quorate_lab::local::{Cluster, Options};
 use xtask::{build, paths, process};
 
 /// The code of the last release: the commit that its page of evidence names.
 const RELEASED: &str = "071b61bb";
 /// Generous, because the machine may be busy.
 const TIMEOUT: Duration = Duration::from_secs(120);
+/// The node that would lead, and that has quorum by itself if it counts the quorum disk.
+const OLD: u8 = 1;
+const NEW: [u8; 2] = [2, 3];
 
-/// Plays the acceptance run twice, so that each role is once that of an old agent.
+/// The cluster must name the old agent, and must keep its view, its keys and its quorum disk.
 pub fn run() -> Result<()> {
     let (old, new) = (released()?, build::local()?);
-    [&[1, 3, 5][..], &[2, 4]].into_iter().try_for_each(|ids| mixed(&old, ids, &new))
+    let mut cluster = Cluster::prepare(3, &Options { binary: &new, workload: true, timeout: TIMEOUT })?;
+    downgrade(&mut cluster, &old)?;
+    meet(&mut cluster).inspect_err(|_| eprintln!("{}", cluster.log_tails()))?;
+    cluster.remove_files()
 }
 
-fn mixed(old: &Path, old_ids: &[u8], new: &Path) -> Result<()> {
-    println!("nodes {old_ids:?} run {RELEASED}");
-    let mut cluster = Cluster::prepare(5, &Options { binary: new, workload: true, timeout: TIMEOUT })?;
-    old_ids.iter().for_each(|id| cluster.agent(*id).binary = old.into());
-    let (config, mut story) = (cluster.config.clone(), Story::begin());
-    let done =
-        Processes::start(&mut cluster).and_then(|nodes| acceptance::run(&mut story, &Watch::new(&nodes, config)));
-    story.end(done).inspect_err(|_| eprintln!("{}", cluster.log_tails()))?;
-    cluster.remove_files()
+/// Gives one node the old program, and a configuration that this program has compiled.
+fn downgrade(cluster: &mut Cluster, old: &Path) -> Result<()> {
+    let compiled = cluster.files().join(format!("node{OLD}.config"));
+    let source = compiled.with_extension("toml");
+    fs::write(&source, config::toml(&blob::decode(&fs::read(&compiled)?)?)?)?;
+    process::output(Command::new(old).args(["config", "compile"]).arg(source).arg("-o").arg(&compiled))?;
+    let bytes = fs::read(compiled)?;
+    ensure!(blob::decode(&bytes) == Err(blob::BlobError::Version(1)), "its configuration is not refused by its format");
+    ensure!(blob::cluster_name_in_format_1(&bytes) == Some(&cluster.config.name), "setup would not know its cluster");
+    cluster.agent(OLD).binary = old.into();
+    Ok(())
+}
+
+fn meet(cluster: &mut Cluster) -> Result<()> {
+    NEW.into_iter().try_for_each(|id| cluster.agent(id).start())?;
+    let (_, view) = cluster.wait_active(&NEW)?;
+    cluster.agent(OLD).start()?;
+    // By then an agent that hears nobody has formed a cluster of its own, if it can.
+    let timing = cluster.config.timing;
+    let end = Instant::now() + Duration::from_millis((timing.join_wait_ms + 2 * timing.fence_timeout_ms).into());
+    let named = format!("{} runs an incompatible version", cluster.config.nodes[0].name);
+    let status = cluster.wait_for("the old agent to be refused by name", |cluster| {
+        cluster.agent(OLD).check_on()?;
+        ensure!(cluster.is_active(&NEW)?.is_some_and(|now| now.id == view.id), "the view or the keys have changed");
+        let status = cluster.agent(NEW[0]).socket.command("status")?.map(|(_, text)| text);
+        Ok(status.filter(|text| text.contains(&named) && Instant::now() >= end))
+    })?;
+    println!("{status}");
+    // The last node goes on only with the votes of the quorum disk.
+    cluster.agent(NEW[0]).kill()?;
+    cluster.wait_active(&NEW[1..]).map(drop)
 }
 
 /// Builds the old agent from the history of this repository.

@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use quorate::base::NodeId;
-use quorate::config::{Cluster, show};
+use quorate::config::Cluster;
 use quorate_guest::line::Command;
+use quorate_lab::config;
 use quorate_lab::machines::{ANSWER_WITHIN, BOOT_WITHIN};
 use quorate_lab::story::Story;
 use quorate_lab::wait;
@@ -99,19 +100,6 @@ fn qdisk(cluster: &Cluster) -> Result<&str> {
     Ok(&cluster.qdisk.as_ref().context("the trial needs a quorum disk")?.device)
 }
 
-/// The configuration as a TOML file.
-fn text(cluster: &Cluster) -> Result<String> {
-    let mut text = String::new();
-    show::toml(cluster, &mut text)?;
-    // The product's output omits the keys, which come in this order.
-    let signing_key = cluster.qdisk.as_ref().map(|qdisk| qdisk.signing_key);
-    for key in [Some(cluster.key), cluster.previous_key, signing_key].into_iter().flatten() {
-        let key: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
-        text = text.replacen(show::KEY_SET, &key, 1);
-    }
-    Ok(text)
-}
-
 /// Applies the configuration with the command, which waits for the result.
 fn by_command(story: &Story, stage: &Stage<'_>, operator: u8, cluster: &Cluster) -> Result<()> {
     apply(story, stage, operator, cluster)?.map(drop)
@@ -119,14 +107,14 @@ fn by_command(story: &Story, stage: &Stage<'_>, operator: u8, cluster: &Cluster)
 
 /// Applies the compiled configuration on a serial console.
 fn on_the_console(story: &Story, stage: &Stage<'_>, operator: u8, cluster: &Cluster) -> Result<()> {
-    stage.ask(operator, &Command::Write { file: FILE.into(), text: text(cluster)? })?;
+    stage.ask(operator, &Command::Write { file: FILE.into(), text: config::toml(cluster)? })?;
     stage.program(operator, &format!("{QUORATE} config compile {FILE} -o {BLOB}"))?;
     run_command(story, stage, operator, &format!("config apply {BLOB}\nyes")).map(drop)
 }
 
 /// Writes the file on a node and applies it there. Returns the output of the command, whether it succeeded or not.
 fn apply(story: &Story, stage: &Stage<'_>, operator: u8, cluster: &Cluster) -> Result<Result<String>> {
-    stage.ask(operator, &Command::Write { file: FILE.into(), text: text(cluster)? })?;
+    stage.ask(operator, &Command::Write { file: FILE.into(), text: config::toml(cluster)? })?;
     let arguments = ["config", "apply", FILE, "--yes"].map(str::to_owned).to_vec();
     let line = stage.line(operator)?;
     let asked = line.send(&Command::Run { program: QUORATE.into(), arguments })?;
