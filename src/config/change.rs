@@ -10,6 +10,24 @@ use crate::base::limits::DATA_DISKS_MAX;
 /// The way out for a change that a running cluster cannot make.
 const REBOOT: &str = "build new images and boot all nodes from them";
 
+/// The nodes that a change removes.
+pub fn removed<'a>(before: &'a Cluster, after: &Cluster) -> impl Iterator<Item = &'a Node> {
+    before.nodes.iter().filter(|node| after.node(node.id).is_none())
+}
+
+/// Checks that `is_off`, which has names or ids with commas between them, names every removed node.
+///
+/// From its removal on, a node counts as off for good. If it were only paused, it could write to a data disk that is
+/// removed later, and so loses its reservation.
+pub fn removes_only(is_off: &str, before: &Cluster, after: &Cluster) -> Result<(), CheckError> {
+    let Some(Node { name, .. }) = removed(before, after).find(|node| !node.is_in(is_off)) else { return Ok(()) };
+    refuse!(
+        "node";
+        "{name} is removed, and could still write to a shared disk if it is only paused or cut off";
+        "switch {name} off for good, then repeat the command with `--is-off {name}`"
+    )
+}
+
 /// Checks whether node `me` of a cluster that runs `before` can change to `after` without a reboot. Mounts, workload,
 /// hooks, `[console]`, `[locks]`, `mac` and `interfaces` take effect at a node's next boot and are no reason to refuse.
 ///

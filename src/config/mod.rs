@@ -84,6 +84,11 @@ impl Demand {
 }
 
 impl Node {
+    /// True if this list of names or ids, with commas between them, has the node.
+    pub fn is_in(&self, list: &str) -> bool {
+        list.split(',').any(|word| word == self.name || word.parse() == Ok(self.id.get()))
+    }
+
     /// The name or MAC address of the card that the agent owns in the network with this index.
     pub fn own_card(&self, network: usize) -> Option<&str> {
         self.interfaces.get(network).map(|card| card.as_str()).filter(|card| !card.is_empty())

@@ -117,6 +117,36 @@ impl Display for ServiceCommand {
     }
 }
 
+/// `config apply FILE [--is-off NODE,NODE]`
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ApplyCommand {
+    /// A compiled configuration.
+    pub file: FilePath,
+    /// The removed nodes, which the operator knows to be off; see `change::removes_only`. It may be empty.
+    pub is_off: Word<NAME_BYTES_MAX>,
+}
+
+impl ApplyCommand {
+    fn parse<'a>(file: &str, mut rest: impl Iterator<Item = &'a str>) -> Option<ApplyCommand> {
+        let is_off = match (rest.next(), rest.next(), rest.next()) {
+            (None, ..) => "",
+            (Some("--is-off"), Some(nodes), None) => nodes,
+            _ => return None,
+        };
+        Some(ApplyCommand { file: Word::of(file)?, is_off: Word::of(is_off)? })
+    }
+}
+
+impl Display for ApplyCommand {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "config apply {}", self.file.as_str())?;
+        match self.is_off.as_str() {
+            "" => Ok(()),
+            nodes => write!(f, " --is-off {nodes}"),
+        }
+    }
+}
+
 /// A request. It is logged, and most are confirmed first. It is refused if it would do harm (`refusal`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Request {
@@ -141,7 +171,7 @@ pub enum Request {
     /// Leave the cluster even if the other members lose quorum.
     LeaveNow,
     /// Switch the cluster to the configuration in this file.
-    Apply(FilePath),
+    Apply(ApplyCommand),
     /// Leave the cluster, then restart this machine.
     Reboot,
     /// Leave the cluster, then switch this machine off.
@@ -174,7 +204,7 @@ impl Request {
             ("admit", Some(node), None) => NodeName::of(node).map(Request::Admit),
             ("dismiss", None, None) => Some(Request::Dismiss),
             ("expect-pause", Some(time), None) => pause_s(time).map(Request::ExpectPause),
-            ("config", Some("apply"), Some(file)) if rest.next().is_none() => FilePath::of(file).map(Request::Apply),
+            ("config", Some("apply"), Some(file)) => ApplyCommand::parse(file, rest).map(Request::Apply),
             ("leave", None, None) => Some(Request::Leave),
             ("leave", Some("now" | "--now"), None) => Some(Request::LeaveNow),
             ("reboot", None, None) => Some(Request::Reboot),
@@ -218,7 +248,7 @@ impl Display for Request {
             Request::ExpectPause(seconds) => write!(f, "expect-pause {seconds}s"),
             Request::Leave => f.write_str("leave"),
             Request::LeaveNow => f.write_str("leave now"),
-            Request::Apply(file) => write!(f, "config apply {}", file.as_str()),
+            Request::Apply(command) => command.fmt(f),
             Request::Service(command) => command.fmt(f),
             Request::Reboot => f.write_str("reboot"),
             Request::Poweroff => f.write_str("poweroff"),
@@ -269,6 +299,7 @@ mod tests {
             "fence 3 4",
             "config apply",
             "config apply a b",
+            "config apply a --is-off",
             "config status",
             "leave later",
             "leave now now",

@@ -97,7 +97,8 @@ pub static WORDS: [Usage; 39] = [
     row(
         Kind::Show,
         "config",
-        "[show] | status [json] | apply FILE, a compiled one; for the rest use `quorate config` in a shell",
+        "[show] | status [json] | apply COMPILED-FILE [--is-off NODE,NODE]; \
+         for the rest use `quorate config` in a shell",
         "the configuration; `config status`, `config apply FILE`",
         &["show", "status", "apply"],
     ),

@@ -12,11 +12,11 @@ use super::reconfigure::Blob;
 use super::refusal::{Refusal, because};
 use crate::agent::worker::Worker;
 use crate::base::limits::BLOB_BYTES_MAX;
-use crate::ui::request::FilePath;
+use crate::ui::request::ApplyCommand;
 
 /// There is a single buffer, which is passed to the thread and back.
-type Job = (FilePath, Box<Blob>);
-type Done = (FilePath, Box<Blob>, Result<(), Refusal>);
+type Job = (ApplyCommand, Box<Blob>);
+type Done = (ApplyCommand, Box<Blob>, Result<(), Refusal>);
 
 /// The main loop's interface to the thread.
 pub struct ConfigFile {
@@ -27,9 +27,9 @@ pub struct ConfigFile {
 impl ConfigFile {
     /// Starts the thread.
     pub fn start() -> io::Result<ConfigFile> {
-        let thread = Worker::start_ordinary("config-file", |(file, mut blob): Job| {
-            let read = read(file.as_str(), &mut blob);
-            (file, blob, read)
+        let thread = Worker::start_ordinary("config-file", |(command, mut blob): Job| {
+            let read = read(command.file.as_str(), &mut blob);
+            (command, blob, read)
         })?;
         Ok(ConfigFile { thread, blob: Some(Box::new(Blob::new())) })
     }
@@ -40,16 +40,16 @@ impl ConfigFile {
     }
 
     /// Starts reading a file. False if another one is still being read.
-    pub fn read(&mut self, file: FilePath) -> bool {
+    pub fn read(&mut self, command: ApplyCommand) -> bool {
         let Some(blob) = self.blob.take() else { return false };
-        self.thread.submit((file, blob)).map_err(|(_, blob)| self.blob = Some(blob)).is_ok()
+        self.thread.submit((command, blob)).map_err(|(_, blob)| self.blob = Some(blob)).is_ok()
     }
 
-    /// The last file with its contents or the error, when it has been read.
-    pub fn collect(&mut self) -> Option<(FilePath, Result<&Blob, Refusal>)> {
-        let (file, blob, read) = self.thread.collect()?;
+    /// The last command with the contents of its file, or the error, when it has been read.
+    pub fn collect(&mut self) -> Option<(ApplyCommand, Result<&Blob, Refusal>)> {
+        let (command, blob, read) = self.thread.collect()?;
         let blob = &**self.blob.insert(blob);
-        Some((file, read.map(|()| blob)))
+        Some((command, read.map(|()| blob)))
     }
 }
 

@@ -97,13 +97,18 @@ impl Configs {
     }
 
     /// Checks the operator's complete blob. Returns the settings for the core if it may be staged.
-    pub fn apply(&mut self, node: &Node, running: &Cluster) -> Result<Settings, Refusal> {
+    /// `is_off`: see `change::removes_only`.
+    pub fn apply(&mut self, node: &Node, running: &Cluster, is_off: &str) -> Result<Settings, Refusal> {
         let staged = node.staged_config().version;
         let cluster = blob::decode(&self.incoming).map_err(because)?;
         if cluster.version <= staged {
             return Err(because(format_args!(
                 "cluster.version: version {staged} is already being agreed on; use a higher version"
             )));
+        }
+        // The removals of a configuration that a view names have been agreed on already.
+        if node.wanted_config() != Some(Settings::from_cluster(&cluster).stamp()) {
+            change::removes_only(is_off, running, &cluster).map_err(because)?;
         }
         self.examine(&cluster, node, running)
     }

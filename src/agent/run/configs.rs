@@ -66,14 +66,14 @@ impl Agent {
     /// Processes a file that an operator named on a console.
     pub(super) fn take_config_file(&mut self) {
         let Agent { node, configs, config_file, cluster, .. } = self;
-        let Some((file, read)) = config_file.collect() else { return };
+        let Some((command, read)) = config_file.collect() else { return };
         let settings = read.and_then(|blob| {
             configs.put_whole(blob);
-            configs.apply(node, cluster)
+            configs.apply(node, cluster, command.is_off.as_str())
         });
         match settings {
             Ok(settings) => self.apply(&settings),
-            Err(why) => log::error!("config apply {} refused: {why}", file.as_str()),
+            Err(why) => log::error!("{command} refused: {why}"),
         }
     }
 

@@ -161,9 +161,9 @@ impl Agent {
                     Leaving::Closing { .. } | Leaving::Asking { .. } => {}
                 }
             }
-            Request::Apply(file) => {
-                if !self.config_file.read(file) {
-                    log::error!("config apply {} ignored: another file is still being read", file.as_str());
+            Request::Apply(command) => {
+                if !self.config_file.read(command) {
+                    log::error!("{command} ignored: another file is still being read");
                 }
             }
             Request::Reset => self.machine.self_fence(format_args!("requested by an operator")),

@@ -176,10 +176,10 @@ impl Agent {
             server.serve(now_ms, &mut |line, out| {
                 let done = match SocketQuery::parse(line) {
                     SocketQuery::ConfigPut(offset, hex) => configs.put(now_ms, offset, hex),
-                    SocketQuery::ConfigApply => {
+                    SocketQuery::ConfigApply(is_off) => {
                         let settings = match leaving {
                             Leaving::Gone => Err(because("this node has left the cluster")),
-                            _ => configs.apply(node, cluster),
+                            _ => configs.apply(node, cluster, is_off),
                         };
                         settings.map(|settings| applied = Some(settings))
                     }

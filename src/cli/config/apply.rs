@@ -52,6 +52,9 @@ pub(super) struct Apply {
     /// disk seems wrong
     #[argh(switch)]
     force: bool,
+    /// a removed node whose machine you have switched off for good; can be repeated
+    #[argh(option, arg_name = "node")]
+    is_off: Vec<String>,
     /// do not ask
     #[argh(switch, short = 'y')]
     yes: bool,
@@ -96,7 +99,7 @@ impl Apply {
                 }
                 services.extend(affected(&running, cluster, &present).map(|(name, _)| name));
                 lines = approvals(&running, cluster);
-                warn_of_removed(&running, cluster);
+                self.check_removed(agent, &running, cluster)?;
                 if running.previous_key.is_some() && running.previous_key != cluster.previous_key {
                     print_error(
                         "Dropping the previous key locks out every node that boots from an image with that key, \
@@ -116,7 +119,7 @@ impl Apply {
             print_text("The running cluster switches to this configuration, and no node restarts.");
             confirm()?;
         }
-        send(agent, &blob)?;
+        send(agent, &blob, &self.is_off.join(","))?;
         match self.follow(Settings::from_cluster(cluster).stamp(), &lines)? {
             Exit::Ok => {
                 await_disks(agent, Wait::new("quorate config", self.timeout.unwrap_or(DONE_WITHIN_S)))?;
@@ -124,6 +127,20 @@ impl Apply {
             }
             exit => Ok(exit),
         }
+    }
+
+    /// Refuses a removal before the question, where the agent would refuse it afterwards.
+    fn check_removed(&self, agent: Client<'_>, running: &Cluster, next: &Cluster) -> Result<(), Failure> {
+        if let Err(why) = change::removes_only(&self.is_off.join(","), running, next)
+            && agent.report::<Status>()?.gate_open.is_some()
+        {
+            if !self.dry_run {
+                return Err((Exit::Config, format!("{}: {why}", self.file.display())));
+            }
+            print_text("A removed node must be switched off for good, and named with --is-off.");
+        }
+        warn_of_removed(running, next);
+        Ok(())
     }
 
     fn refuse_losses(&self, losses: &[String]) -> Result<(), Failure> {
@@ -204,7 +221,7 @@ fn dry_run(running: &Cluster, next: &Cluster, approvals: &str) -> Result<Exit, F
 }
 
 /// Sends the compiled configuration in chunks, and has the agent stage it.
-fn send(agent: Client<'_>, blob: &[u8]) -> Result<(), Failure> {
+fn send(agent: Client<'_>, blob: &[u8], is_off: &str) -> Result<(), Failure> {
     let request = |query: SocketQuery<'_>| match agent.query(query)? {
         Reply::<serde::de::IgnoredAny> { state: State::Done, .. } => Ok(()),
         Reply { text, .. } => Err((Exit::Config, format!("refused: {text}"))),
@@ -213,22 +230,14 @@ fn send(agent: Client<'_>, blob: &[u8]) -> Result<(), Failure> {
         let hex: String = chunk.iter().map(|byte| format!("{byte:02x}")).collect();
         request(SocketQuery::ConfigPut(number * CHUNK_BYTES, &hex))?;
     }
-    request(SocketQuery::ConfigApply)
+    request(SocketQuery::ConfigApply(is_off))
 }
 
 /// Warns of the harm that a removed machine can do until it learns of its removal, from a member or the quorum disk.
 fn warn_of_removed(running: &Cluster, next: &Cluster) {
-    let removed: Vec<&str> =
-        running.nodes.iter().filter(|node| next.node(node.id).is_none()).map(|node| node.name.as_str()).collect();
-    if removed.is_empty() {
-        return;
-    }
+    let removed: Vec<&str> = change::removed(running, next).map(|node| node.name.as_str()).collect();
     let removed = removed.join(", ");
-    print_error(format_args!(
-        "Make sure that {removed} cannot reach the shared disks any more. A removed node counts as off for good: if it \
-         is only paused, it can write to a data disk that you remove now or later."
-    ));
-    if next.qdisk.is_none() {
+    if !removed.is_empty() && next.qdisk.is_none() {
         print_error(format_args!(
             "Delete the images of {removed} before these machines start again: without a quorum disk, and without \
              contact with a member, they form a cluster with the old configuration."

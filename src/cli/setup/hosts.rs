@@ -54,23 +54,6 @@ impl Hosts {
         }
     }
 
-    /// Refuses to start a smaller cluster beside nodes that still run: it would fence them.
-    pub fn check_removed(&self, cluster: &Cluster, source: &Source, plan: &mut Plan) {
-        let is_stopped = !self.surveys.iter().any(|machine| machine.has("member"));
-        let Some(before) = self.surveys[0].installed().filter(|_| is_stopped) else { return };
-        for node in before.nodes.iter().filter(|node| cluster.node(node.id).is_none()) {
-            // An agent that does not answer may still be running. Only these exit codes say that there is none.
-            let has_no_agent = |link: Machine| block_on(link.run("quorate stats; [ $? = 3 -o $? = 127 ]", 30)).is_ok();
-            if Machine::connect(&source.login(node)).is_ok_and(|link| !has_no_agent(link)) {
-                plan.refuse(format!(
-                    "{} is no longer in the file, but its agent runs, and the smaller cluster would fence it. See \
-                     `quorate status` there. Switch it off, or put it back into the file.",
-                    node.name
-                ));
-            }
-        }
-    }
-
     /// Refuses a new mount point that would hide files.
     pub fn check_mount_point(&self, directory: &str, plan: &mut Plan) {
         // Another check refuses a directory that find would take for an option.

@@ -11,6 +11,7 @@ mod plan;
 mod ports;
 mod probe;
 mod propose;
+mod removal;
 mod report;
 mod run;
 mod source;
@@ -145,7 +146,8 @@ impl SetupCommand {
             let source = Source(fs::read_to_string(SOURCE).map_err(|why| (Exit::Config, format!("{SOURCE}: {why}")))?);
             let mut hosts = Hosts::survey(&self.hosts, plan).map_err(|why| (Exit::No, why))?;
             hosts.add_nodes(&self.hosts, &cluster, &source, plan);
-            hosts.check_removed(&cluster, &source, plan);
+            let idle = removal::check(&self.is_off.join(","), &hosts.surveys, &cluster, &source, plan);
+            self.is_off.extend(idle);
             return Ok((Origin::File(source.0), hosts));
         }
         if self.hosts.is_empty() && self.asks() {

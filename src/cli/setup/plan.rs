@@ -14,6 +14,7 @@ use super::step::{Action, Format, Plan};
 use super::storage::Storage;
 use super::survey::{Survey, names};
 use super::system::{self, append};
+use crate::cli::remote::quote;
 use crate::cluster::Settings;
 use crate::cluster::votes::{expected, quorum, votes_of};
 use crate::config::check::secret_key;
@@ -175,10 +176,10 @@ impl Planner<'_> {
         if before.services.iter().any(|service| service.name == failed) {
             plan.warn(format!("Service {failed} cannot run. `quorate services` says why."));
         }
-        for node in before.nodes.iter().filter(|node| self.cluster.node(node.id).is_none()) {
+        for node in change::removed(&before, self.cluster) {
             plan.warn(format!(
-                "{} is removed, but still has the cluster key. It must have left; then remove the package and \
-                 /etc/quorate there, or delete the machine.",
+                "{} is removed, but still has the cluster key. Remove the package and /etc/quorate there, or \
+                 delete the machine.",
                 node.name
             ));
         }
@@ -314,9 +315,10 @@ impl Planner<'_> {
             }
         }
         let text = format!("Apply version {} to the running cluster", self.cluster.version);
+        let is_off: String = self.options.is_off.iter().map(|node| format!(" --is-off {}", quote(node))).collect();
         match at {
-            0 => plan.on(at, &text, Action::Run, format!("quorate config apply {SOURCE} --yes")),
-            _ => plan.on(at, &text, Action::SendSource, "cat | quorate config apply /dev/stdin --yes".into()),
+            0 => plan.on(at, &text, Action::Run, format!("quorate config apply {SOURCE} --yes{is_off}")),
+            _ => plan.on(at, &text, Action::SendSource, format!("cat | quorate config apply /dev/stdin --yes{is_off}")),
         }
     }
 

@@ -31,7 +31,7 @@ pub(super) struct Storage<'a> {
 }
 
 /// Whether a survey can find a device by this name.
-fn is_portable(device: &str) -> bool {
+pub(super) fn is_portable(device: &str) -> bool {
     device.starts_with("wwid:") || device.starts_with("lun:")
 }
 

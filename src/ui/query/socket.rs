@@ -44,8 +44,8 @@ pub enum SocketQuery<'a> {
     IsActive(ConfigStamp),
     /// A piece of a new configuration: its offset, and its bytes as hex digits.
     ConfigPut(usize, &'a str),
-    /// The new configuration is complete: stage it.
-    ConfigApply,
+    /// The new configuration is complete: stage it. These nodes are off, as `change::removes_only` takes them.
+    ConfigApply(&'a str),
     /// This version is installed. `Waiting` if the agent is of another one.
     Installed(&'a str),
     /// The operating system can run services.
@@ -98,13 +98,15 @@ impl<'a> SocketQuery<'a> {
             "leaving" => SocketQuery::Left,
             "system up" => SocketQuery::SystemUp,
             "system down" => SocketQuery::SystemDown,
-            "config apply" => SocketQuery::ConfigApply,
+            "config apply" => SocketQuery::ConfigApply(""),
             _ => {
                 if let Some(request) = line.strip_prefix("may ") {
                     match Query::parse(request) {
                         Query::Do(request) => SocketQuery::Typed(Query::May(request)),
                         _ => return None,
                     }
+                } else if let Some(is_off) = line.strip_prefix("config apply-without ") {
+                    SocketQuery::ConfigApply(is_off)
                 } else if let Some(command) = line.strip_prefix("progress ") {
                     SocketQuery::Progress(service_command(command)?)
                 } else if let Some(arguments) = line.strip_prefix("dlm_tool ") {
@@ -146,7 +148,7 @@ impl<'a> SocketQuery<'a> {
     pub fn changes(&self) -> bool {
         match self {
             SocketQuery::Typed(Query::Do(_) | Query::May(_)) | SocketQuery::Verdict(_) => true,
-            SocketQuery::Forced(_) | SocketQuery::ConfigPut(..) | SocketQuery::ConfigApply => true,
+            SocketQuery::Forced(_) | SocketQuery::ConfigPut(..) | SocketQuery::ConfigApply(_) => true,
             SocketQuery::Installed(_) | SocketQuery::SystemUp | SocketQuery::SystemDown => true,
             SocketQuery::Typed(_) | SocketQuery::MayMount | SocketQuery::Mount(_) | SocketQuery::DataDisks => false,
             SocketQuery::Reached(_) | SocketQuery::Fenced(..) | SocketQuery::Answered(_) | SocketQuery::Left => false,
@@ -182,7 +184,8 @@ impl Display for SocketQuery<'_> {
             SocketQuery::EventsSince(number) => write!(f, "events since {number}"),
             SocketQuery::IsActive(config) => write!(f, "config status {} {:08x}", config.version, config.digest),
             SocketQuery::ConfigPut(offset, hex) => write!(f, "config put {offset} {hex}"),
-            SocketQuery::ConfigApply => f.write_str("config apply"),
+            SocketQuery::ConfigApply("") => f.write_str("config apply"),
+            SocketQuery::ConfigApply(is_off) => write!(f, "config apply-without {is_off}"),
             SocketQuery::Installed(version) => write!(f, "installed {version}"),
             SocketQuery::SystemUp => f.write_str("system up"),
             SocketQuery::SystemDown => f.write_str("system down"),

@@ -289,6 +289,7 @@ mod tests {
             "config status",
             "config status json",
             "config apply /run/new.config",
+            "config apply /run/new.config --is-off my-vm3,4",
             "leave now",
             "clustat",
             "clustat -x",

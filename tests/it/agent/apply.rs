@@ -100,12 +100,21 @@ fn a_removed_node_learns_of_its_removal_and_stays_out() {
     drop(agents.pop());
     let mut next = Cluster { version: 2, ..lab.cluster.clone() };
     next.nodes.retain(|node| node.id.get() != 3);
-    let (code, printed) = apply(&lab, &next, "60");
+    let file = lab.write_config("next", &next);
+    for options in [&[][..], &["--force"], &["--is-off", "my-vm2"]] {
+        let (code, _, why) = lab.quorate(1, &[&["config", "apply", "--yes", &file], options].concat());
+        assert!(code == Some(5) && unwrapped(&why).contains("`--is-off my-vm3`"), "{why}");
+    }
+    // As typed on a console.
+    Client::new(Some(&lab.socket(1))).command(format!("config apply {file}")).unwrap();
+    agents[0].wait_line("refused: node: my-vm3 is removed");
+
+    let (code, _, printed) = lab.quorate(1, &["config", "apply", "--yes", &file, "--is-off", "my-vm3"]);
+    let printed = unwrapped(&printed);
     assert!(
         code == Some(0) && printed.contains("Delete the images of my-vm3 before these machines start again"),
         "{printed}"
     );
-    assert!(printed.contains("Make sure that my-vm3 cannot reach the shared disks any more."), "{printed}");
     let mut removed = lab.start(3);
     removed.wait_line("This node was removed from the cluster, which runs configuration 2");
     let status = unwrapped(&lab.quorate(3, &["status"]).1);

@@ -8,7 +8,7 @@ use quorate::config::Cluster;
 use quorate::scsi::paths::PathCount;
 use quorate::ui::console::{PAGER_MS_MAX, WATCH_MS};
 use quorate::ui::query::Query;
-use quorate::ui::request::{FilePath, NodeName, Request};
+use quorate::ui::request::{ApplyCommand, FilePath, NodeName, Request, Word};
 use quorate::ui::snapshot::DiskInfo;
 use quorate::ui::{AgentInfo, Form, Snapshot, Topic, answer};
 
@@ -177,7 +177,10 @@ fn changes_need_a_confirmation() {
         session.step("leave; yes", b"leave\ryes\r");
         let fence = Request::Fence(NodeName::of("my-vm3").unwrap());
         session.step("config apply and a file; yes", b"config apply /run/new.config\ryes\r");
-        let apply = Request::Apply(FilePath::of("/run/new.config").unwrap());
+        let apply = Request::Apply(ApplyCommand {
+            file: FilePath::of("/run/new.config").unwrap(),
+            is_off: Word::of("").unwrap(),
+        });
         assert_eq!(session.asked[1..], [fence, Request::Leave, apply].map(Query::Do));
         session.step("cman_tool kill -n my-vm3; yes", b"cman_tool kill -n my-vm3\ryes\r");
         session.step("cman_tool leave; no", b"cman_tool leave\rno\r");

@@ -519,3 +519,24 @@ fn a_users_namespace_does_not_keep_a_mount() {
         assert!(rig.expect(Stop, Done).contains("(sleep) of user 65534"));
     });
 }
+
+/// `quorate setup` runs this script on a node before it removes that node.
+#[test]
+fn setup_finds_the_users_of_a_disk() {
+    isolated(|| {
+        let (_, disk) = formatted("");
+        let uses = || sh("sh src/cli/setup/in-use.sh /run/absent /run/disk");
+        assert_eq!(uses(), "");
+        for (user, want) in [
+            ("exec sleep 600 3<>/run/disk", "open for writing"),
+            ("exec unshare --mount sh -ec 'mount /run/disk /mnt; exec sleep 600'", "is mounted"),
+            ("mount /run/disk /mnt; cd /mnt; umount --lazy /mnt; exec sleep 600", "is mounted"),
+        ] {
+            let _user = Background::sleep(user);
+            assert!(uses().ends_with(want), "{}", uses());
+        }
+        let path = sh(&format!("losetup --find --show {}", disk.path));
+        let _above = Disk { _open: File::open(&path).unwrap(), path };
+        assert!(uses().ends_with("below a loop device"), "{}", uses());
+    });
+}

@@ -60,7 +60,7 @@ impl Host {
             let hex: String = chunk.iter().map(|byte| format!("{byte:02x}")).collect();
             self.configs.put(0, number * 100, &hex)?;
         }
-        let settings = self.configs.apply(&self.node, &self.running)?;
+        let settings = self.configs.apply(&self.node, &self.running, "")?;
         self.node.step(0, Event::Config(&settings), &mut Actions::new(), &mut Ring::new());
         Ok(self.node.staged_config())
     }
@@ -333,7 +333,7 @@ fn a_complete_file_replaces_a_pending_transfer() {
         let name = if fits { "a" } else { "b" }.try_into().unwrap();
         encode(&Cluster { name, ..cluster(2, 59) }, &mut blob).unwrap();
         behind.configs.put_whole(&blob);
-        let applied = behind.configs.apply(&behind.node, &behind.running);
+        let applied = behind.configs.apply(&behind.node, &behind.running, "60");
         assert_eq!(applied.map_err(|why| why.contains("a running cluster cannot change this")).is_ok(), fits);
     }
 }

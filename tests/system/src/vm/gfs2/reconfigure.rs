@@ -109,7 +109,9 @@ fn by_command(story: &Story, stage: &Stage<'_>, operator: u8, cluster: &Cluster)
 fn on_the_console(story: &Story, stage: &Stage<'_>, operator: u8, cluster: &Cluster) -> Result<()> {
     stage.ask(operator, &Command::Write { file: FILE.into(), text: config::toml(cluster)? })?;
     stage.program(operator, &format!("{QUORATE} config compile {FILE} -o {BLOB}"))?;
-    run_command(story, stage, operator, &format!("config apply {BLOB}\nyes")).map(drop)
+    // The node that was added before has never had a machine.
+    let removed = cluster.nodes.len() + 1;
+    run_command(story, stage, operator, &format!("config apply {BLOB} --is-off {removed}\nyes")).map(drop)
 }
 
 /// Writes the file on a node and applies it there. Returns the output of the command, whether it succeeded or not.

@@ -7,8 +7,11 @@ import { inspectDraft, parse, save } from "./file.js";
 import { carryOut, dryRun } from "./setup.js";
 import { hint, notice } from "./widgets.js";
 
-/** Asks with `body`. `edit` then changes a copy of the tables of the `original` file, or returns another file. */
-export function change(title, original, body, edit) {
+/**
+ * Asks with `body`. `edit` then changes a copy of the tables of the `original` file, or returns another file.
+ * `options` returns further options for setup.
+ */
+export function change(title, original, body, edit, options = () => []) {
     const dialog = new Dialog(title);
     dialog.ask(body, "Show differences", async back => {
         const copy = structuredClone(original);
@@ -28,7 +31,7 @@ export function change(title, original, body, edit) {
             h("pre.output", text), about(),
         ], label, () => dialog.work(async log => {
             await save(file.text, original.text);
-            return finish(log);
+            return finish(log, options());
         }), { back });
     });
 }
@@ -37,9 +40,9 @@ const LIVE = {
     label: "Apply",
     about: () => hint("Setup changes the running cluster over, and no node restarts. It also gives every machine "
         + "the file, any lines for /etc/quorate/allowed, and a new initramfs."),
-    async finish(log) {
+    async finish(log, options) {
         // An agent that somebody has stopped must not start as a side effect.
-        const words = ["--start", "later"];
+        const words = ["--start", "later", ...options];
         const { all } = await dryRun(words);
         // By looking at the differences the user has not agreed to anything else.
         if (!all("plan").every(step => step.routine)) {

@@ -128,8 +128,11 @@ export function editNode(name, file, index, { qdisk }) {
 
 export function removeNode(name, file, index, { nodes, qdisk }) {
     const votes = input("", { type: "number", min: 1, placeholder: "Unchanged" });
+    const machine = select([["on", "Still running"], ["off", "Switched off for good"]], "on");
     change(`Remove ${name}`, file, [
         h("p", `Let ${name} leave the cluster first. Keep it off afterwards, or purge quorate from it.`),
+        field("Its machine", machine, "Setup checks that a running machine no longer uses the shared disks. "
+            + "A machine that is only paused or cut off is not switched off."),
         qdisk && field("Votes of each remaining node", votes,
             `Together they need more than the quorum disk's ${qdisk.votes}.`),
     ], tables => {
@@ -143,7 +146,7 @@ export function removeNode(name, file, index, { nodes, qdisk }) {
                 throw new Error(`Service ${service.name} may only run on ${name}. Change it first.`);
             }
         }
-    });
+    }, () => machine.value === "off" ? ["--is-off", name] : []);
 }
 
 export function editService(title, file, index) {

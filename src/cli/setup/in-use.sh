@@ -1,0 +1,26 @@
+# Prints what uses the devices in "$@", or anything on them. It fails if it
+# cannot tell. The machine may no longer have quorate.
+set -e
+for device; do
+	[ -e "$device" ] || continue
+	parts=$(lsblk -nro KNAME,MAJ:MIN,TYPE,NAME,MOUNTPOINT "$device")
+	printf '%s\n' "$parts" | while read -r node number kind name at; do
+		case $kind in
+		'') continue ;;
+		disk | part | mpath | loop) ;;
+		*) echo "use $name is active" ;;
+		esac
+		# After `umount --lazy`, only the driver still knows the file system.
+		if [ -n "$at" ] || grep -qs " $number /" /proc/[0-9]*/mountinfo ||
+			ls -d /sys/fs/*/"$node" /sys/fs/btrfs/*/devices/"$node" 2>/dev/null | grep -q . ||
+			grep -qsx "$number" /sys/fs/gfs2/*/id; then
+			echo "use $name is mounted"
+		fi
+		if grep -qsx "/dev/$node" /sys/block/loop*/loop/backing_file; then
+			echo "use $name is below a loop device"
+		fi
+		# The mode of such a link shows how the file was opened.
+		find /proc/[0-9]*/fd -lname "/dev/$node" -perm -u+w 2>/dev/null |
+			sed -n "1s|/proc/\([0-9]*\)/.*|use process \1 has /dev/$node open for writing|p"
+	done
+done
