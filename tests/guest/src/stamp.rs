@@ -45,6 +45,12 @@ pub const fn region_offset(node: NodeId) -> u64 {
     REGIONS_OFFSET + node.get() as u64 * REGION_BYTES
 }
 
+/// Byte offset of the block in which the harness names the incarnation of this node that is to write without a pause.
+/// These blocks lie in the unused first region.
+pub const fn hurry_offset(node: NodeId) -> u64 {
+    REGIONS_OFFSET + node.get() as u64 * 4096
+}
+
 /// Byte offset of a node's write number `counter` (1, 2, ...), with blocks of this size.
 pub const fn block_offset(node: NodeId, counter: u64, block_bytes: u64) -> u64 {
     region_offset(node) + counter.saturating_sub(1) % (REGION_BYTES / block_bytes) * block_bytes

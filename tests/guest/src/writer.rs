@@ -1,5 +1,8 @@
-//! A workload that writes stamps to its node's region of the first data disk, as fast as the disk accepts them. It asks
-//! the agent which node and which disk that is.
+//! A workload that writes stamps to its node's region of the first data disk. It asks the agent which node and
+//! which disk that is.
+//!
+//! Emulated machines that write without a pause take all processors of their host. So the writer rests between its
+//! writes, until the harness tells it to hurry (`stamp::hurry_offset`), as it does before it lets the node fail.
 
 use std::env;
 use std::fs::{File, OpenOptions};
@@ -27,6 +30,10 @@ pub const SOCKET: &str = "WRITER_SOCKET";
 pub const EMULATE: &str = "WRITER_EMULATE";
 /// In the environment: a file for the log. Without it the agent passes the log on, which a stopped agent cannot do.
 pub const LOG: &str = "WRITER_LOG";
+
+/// A writer that rests looks for the order to hurry once in this many writes.
+pub const WRITES_PER_LOOK: u64 = 8;
+const REST: Duration = Duration::from_millis(50);
 
 /// Delay before a refused write is retried.
 const RETRY: Duration = Duration::from_millis(300);
@@ -56,7 +63,7 @@ impl Disk {
         let device = device.ok_or(io::Error::other("the agent names no data disk"))?;
         let path = boot::resolve_device(device)?.ok_or(io::ErrorKind::NotFound)?;
         refuse_content(&path)?;
-        let file = OpenOptions::new().write(true).custom_flags(OFlags::DIRECT.bits() as i32).open(path)?;
+        let file = OpenOptions::new().read(true).write(true).custom_flags(OFlags::DIRECT.bits() as i32).open(path)?;
         let block_bytes = rustix::fs::ioctl_blksszget(&file).map_or(512, |bytes| bytes as usize);
         Ok(Disk::Device { file, block_bytes: block_bytes.clamp(512, 4096) })
     }
@@ -66,6 +73,13 @@ impl Disk {
             Disk::Device { block_bytes, .. } => *block_bytes,
             Disk::Emulated(_) => 512,
         }
+    }
+
+    /// Whether this incarnation is to write without a pause. Writes to an emulated disk cost little.
+    fn says_hurry(&self, node: NodeId, incarnation: Incarnation, block: &mut Block) -> bool {
+        let Disk::Device { file, .. } = self else { return true };
+        let is_read = file.read_exact_at(&mut block.0, stamp::hurry_offset(node)).is_ok();
+        is_read && block.0.starts_with(&incarnation.0.to_le_bytes())
     }
 
     fn write(&self, offset: u64, block: &[u8]) -> io::Result<()> {
@@ -115,8 +129,11 @@ pub fn run() -> io::Result<()> {
     let log = env::var_os(LOG).map(|path| open_log.open(path)).transpose()?;
     let mut block = Box::new(Block([0; 4096]));
     let mut count = Count { acknowledged: 0, failing: None, reported_ms: clock::boottime_ms() };
-    let mut counter = 0;
+    let (mut counter, mut hurries) = (0, false);
     loop {
+        if !hurries && counter % WRITES_PER_LOOK == 0 {
+            hurries = disk.says_hurry(node, incarnation, &mut block);
+        }
         counter += 1;
         let now_ms = clock::boottime_ms();
         let stamp = Stamp { node, incarnation, counter, at_ms: now_ms };
@@ -131,6 +148,8 @@ pub fn run() -> io::Result<()> {
             // Repeat the same write, so that the counters of acknowledged writes have no gaps.
             counter -= 1;
             std::thread::sleep(RETRY);
+        } else if !hurries {
+            std::thread::sleep(REST);
         }
     }
 }

@@ -68,7 +68,12 @@ impl DiskFile {
 
     /// Overwrites the disk from its first byte, in place, because the target has the file open.
     pub fn write(&self, bytes: &[u8]) -> Result<()> {
-        Ok(fs::OpenOptions::new().write(true).open(&self.path)?.write_all_at(bytes, self.offset)?)
+        self.write_at(bytes, 0)
+    }
+
+    /// The same from offset `at`.
+    pub fn write_at(&self, bytes: &[u8], at: u64) -> Result<()> {
+        Ok(fs::OpenOptions::new().write(true).open(&self.path)?.write_all_at(bytes, self.offset + at)?)
     }
 
     /// Runs `make` on a file with the contents of the disk, and copies the result back if that is not the disk's own

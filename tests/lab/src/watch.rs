@@ -337,6 +337,11 @@ impl<'a, M: Machines> Watch<'a, M> {
         Ok(())
     }
 
+    /// Lets the workloads of these members, which are about to be fenced, write without a pause.
+    pub fn hurry(&self, ids: &[u8], members: &Members) -> Result<()> {
+        ids.iter().try_for_each(|id| writes::hurry(self.lab.data_file(), *id, members[id]))
+    }
+
     /// The largest resident memory and the highest use of an arena among these agents, in KiB.
     pub fn memory(&self, ids: &[u8]) -> Result<(u64, u64)> {
         let mut most = (0, 0);

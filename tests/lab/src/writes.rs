@@ -4,9 +4,12 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 use quorate::base::NodeId;
-use quorate_guest::stamp::{REGION_BYTES, Stamp, region_offset};
+use quorate_guest::stamp::{REGION_BYTES, Stamp, hurry_offset, region_offset};
+use quorate_guest::writer::WRITES_PER_LOOK;
 
 use crate::disk_file::DiskFile;
+use crate::machines::ANSWER_WITHIN;
+use crate::wait;
 
 /// Stamps start at multiples of the smallest sector size.
 const SECTOR: usize = 512;
@@ -23,6 +26,16 @@ pub fn highest(file: &DiskFile, node: u8) -> Result<BTreeMap<u32, u64>> {
         *highest = stamp.counter.max(*highest);
     }
     Ok(found)
+}
+
+/// Lets this incarnation write as fast as it can from now on, so that a fault meets a write in flight.
+pub fn hurry(file: &DiskFile, node: u8, incarnation: u32) -> Result<()> {
+    file.write_at(&incarnation.to_le_bytes(), hurry_offset(NodeId::new(node).expect("lab node ids are in range")))?;
+    let counter = || anyhow::Ok(highest(file, node)?.get(&incarnation).copied().unwrap_or(0));
+    let has_looked = counter()? + WRITES_PER_LOOK + 1;
+    wait::until(&format!("the workload on node {node} to hurry"), ANSWER_WITHIN, || {
+        Ok((counter()? > has_looked).then_some(()))
+    })
 }
 
 /// The last write of an incarnation that has ended. There must be no later one.

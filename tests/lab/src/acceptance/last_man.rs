@@ -16,6 +16,7 @@ pub fn fall(story: &mut Story, watch: &Watch<'_, impl Machines>) -> Result<()> {
     let before = watch.together(&left)?;
     while left.len() > 1 {
         let node = left.remove(0);
+        watch.hurry(&[node], &before)?;
         let (marks, since) = (watch.marks(), Instant::now());
         watch.lab.kill(node)?;
         story.did(format_args!("switched off node {node}"));

@@ -20,6 +20,7 @@ pub fn run(story: &mut Story, watch: &Watch<'_, impl Machines>) -> Result<()> {
     let ids = watch.ids();
     let before = watch.together(&ids)?;
     let (few, many) = ids.split_at(ids.len() / 2);
+    watch.hurry(few, &before)?;
     let (marks, since) = (watch.marks(), Instant::now());
     watch.lab.split(&[few, many])?;
     story.did(format_args!("split the network: {few:?} | {many:?}; all reach both disks"));

@@ -146,6 +146,7 @@ pub fn comes_back(
 pub fn pause(story: &mut Story, watch: &Watch<'_, impl Machines>) -> Result<Paused> {
     let before = watch.together(&watch.ids())?;
     let node = watch.holder()?;
+    watch.hurry(&[node], &before)?;
     let (marks, since) = (watch.marks(), Instant::now());
     watch.lab.pause(node)?;
     story.did(format_args!("paused node {node}, which holds the reservation"));
@@ -168,6 +169,7 @@ pub fn resume(story: &mut Story, watch: &Watch<'_, impl Machines>, paused: Pause
 pub fn unplug(story: &mut Story, watch: &Watch<'_, impl Machines>, node: u8) -> Result<()> {
     let before = watch.together(&watch.ids())?;
     watch.writing(&before)?;
+    watch.hurry(&[node], &before)?;
     let (marks, since) = (watch.marks(), Instant::now());
     watch.lab.set_link(node, false)?;
     story.did(format_args!("unplugged the network of node {node}; it still reaches both disks"));

@@ -1,6 +1,8 @@
 //! A guest of the lab, and the ways to control it.
 
+use std::collections::HashMap;
 use std::ops::Deref;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
@@ -13,6 +15,9 @@ use super::{agent, console, toolbox};
 
 /// A message of the agent on its console. From then on it accepts commands.
 const AGENT_AWAKE: &str = "quorate: this is node ";
+/// The shortest time between two equal questions to an agent. An answer over an emulated serial line takes much
+/// processor time, which a scenario that polls would take from the cluster that it waits for.
+const ASK_EVERY: Duration = Duration::from_millis(250);
 
 /// The software in a node.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -32,6 +37,8 @@ pub struct Node {
     /// The line to the guest tool, if the image contains it.
     line: Option<Line>,
     marks: AtomicU32,
+    /// When each question was last answered.
+    answered: Mutex<HashMap<String, Instant>>,
 }
 
 /// A node can be used like its VM.
@@ -46,7 +53,7 @@ impl Deref for Node {
 impl Node {
     /// A node whose VM has not been booted yet.
     pub fn new(vm: Vm, guest: Guest) -> Self {
-        Self { vm, guest, line: None, marks: AtomicU32::new(0) }
+        Self { vm, guest, line: None, marks: AtomicU32::new(0), answered: Mutex::default() }
     }
 
     /// Adds a line to the guest tool.
@@ -85,7 +92,8 @@ impl Node {
                 let mark = format!("end-of-answer-{}", self.marks.fetch_add(1, Ordering::Relaxed));
                 let end = format!("There is no command `{mark}`");
                 // Disables the pager.
-                let printed = self.vm.ask(&format!("terminal length 0\n{line}\n{mark}"), &end, deadline)?;
+                let typed = format!("terminal length 0\n{line}\n{mark}");
+                let printed = self.paced(line, || self.vm.ask(&typed, &end, deadline))?;
                 Ok(agent::answer(&printed, line, &mark))
             }
             Guest::Toolbox | Guest::System => {
@@ -98,6 +106,16 @@ impl Node {
         }
     }
 
+    /// Calls `ask`, but no sooner than [`ASK_EVERY`] after the last answer to the same question.
+    fn paced<T>(&self, question: &str, ask: impl FnOnce() -> T) -> T {
+        let answered = || self.answered.lock().expect("the lock is not poisoned");
+        let since = answered().get(question).map_or(ASK_EVERY, Instant::elapsed);
+        std::thread::sleep(ASK_EVERY.saturating_sub(since));
+        let answer = ask();
+        answered().insert(question.into(), Instant::now());
+        answer
+    }
+
     /// Queries one of the agent's reports (docs/reference/status-json.md).
     pub fn report(&self, topic: &str, deadline: Duration) -> Result<Value> {
         let until = Instant::now() + deadline;
@@ -105,7 +123,7 @@ impl Node {
             let left = until.saturating_duration_since(Instant::now());
             let printed = match self.guest {
                 // The exit status only indicates whether the node has quorum.
-                Guest::System => self.shell(&format!("quorate {topic} --json"), left)?.1,
+                Guest::System => self.paced(topic, || self.shell(&format!("quorate {topic} --json"), left))?.1,
                 Guest::Agent | Guest::Toolbox => self.command(&format!("{topic} json"), left)?,
             };
             if let Some(report) = agent::report(&printed, topic) {

@@ -27,6 +27,7 @@ fn freeze_and_thaw(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let before = watch.together(&watch.ids())?;
     let node = watch.holder()?;
     watch.writing(&before)?;
+    watch.hurry(&[node], &before)?;
     let (marks, since) = (watch.marks(), Instant::now());
     watch.lab.node(node)?.freeze()?;
     story.did(format_args!("stopped the host process of node {node} during its writes"));
