@@ -4,7 +4,8 @@
 //! parentheses. A snippet that does not occur exactly once is an error, so a change to the core shows at once which
 //! mutants refer to it.
 //!
-//! The answers of `cluster::policy` get a switch as well: see random_policy.rs.
+//! The answers of `cluster::policy` get a switch as well: see random_policy.rs. The signature is replaced by a cheap
+//! one: see cheap_key.rs.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -158,6 +159,11 @@ fn copy(root: &Path, path: &str, out: &Path, edits: &BTreeMap<&str, Vec<(usize, 
             None => source,
         };
         let text = if path.starts_with("src/cluster/policy/") { randomize(&path, &text) } else { text };
+        let text = if path == "src/base/key.rs" {
+            format!("mod real {{{text}}}\n{}", include_str!("cheap_key.rs"))
+        } else {
+            text
+        };
         fs::write(out.join(&path), text).expect("the output folder can be written");
     }
 }

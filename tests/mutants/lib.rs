@@ -1,6 +1,6 @@
 //! The decision core with every mutant of table.txt. `build.rs` copies src/ and inserts a switch at each place that the
 //! table names. Switches are set at run time, so one build serves all mutants, and the product's sources stay
-//! unchanged.
+//! unchanged. The simulator and the models use this build too, with all switches off; original/ shows that they may.
 
 // The original sources are linted in their own package, and the switches are generated.
 #![allow(warnings, clippy::all)]

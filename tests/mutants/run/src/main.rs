@@ -4,7 +4,6 @@
 //! |---|---|
 //! | `--seeds N` | give up on a mutant after N seeds (default 400) |
 //! | `--only NAME,...` | run only these mutants |
-//! | `--share K/N` | run only the mutants whose place in the table leaves the remainder K when divided by N |
 //! | `--mutant NAME ...` | like `cargo xtask sim ...`, with this mutant enabled |
 //! | `--random-policy ...` | like `cargo xtask sim --only-safety ...`, with a policy that answers at random |
 //!
@@ -23,10 +22,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use quorate::mutant;
-use quorate_sim_mutated::front::{self, note, print_line};
-
-/// Seeds that the copy of the core must play exactly like the original, without a mutant.
-const SAME_SEEDS: u64 = 40;
+use quorate_sim::front::{self, note, print_line};
 
 /// Seeds that a redundant mutant must pass. No run of them ends early, so they are few.
 const REDUNDANT_SEEDS: u64 = 100;
@@ -47,13 +43,11 @@ fn main() -> ExitCode {
     }
     let mut seeds = 400;
     let mut only = None;
-    let mut share = (0, 1);
     let mut args = std::env::args().skip(1);
     while let Some(arg) = args.next() {
         match (arg.as_str(), args.next()) {
             ("--seeds", Some(value)) if value.parse::<u64>().is_ok() => seeds = value.parse().unwrap_or(seeds),
             ("--only", Some(value)) => only = Some(value),
-            ("--share", Some(value)) if let Some(parsed) = parse_share(&value) => share = parsed,
             _ => {
                 note(format_args!(
                     "mutants: unknown option, or option without a value: `{arg}`; see tests/mutants/run/src/main.rs"
@@ -69,16 +63,12 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     }
     play::silence_panics();
-    if let Err(seed) = play::same_as_the_original(1..=SAME_SEEDS) {
-        print_line(format_args!("without a mutant, seed {seed} differs from the original core: the copy is faulty"));
-        return ExitCode::FAILURE;
-    }
     let begun = Instant::now();
-    print_line(format_args!("without a mutant, {SAME_SEEDS} seeds play like the original core\n\n{}", results::HEAD));
+    print_line(format_args!("{}", results::HEAD));
     let mut rows = Vec::new();
     let mut killers = results::read_killers();
     for (index, mutant) in mutant::ALL.iter().enumerate() {
-        if index % share.1 != share.0 || only.as_ref().is_some_and(|names| !names.contains(&mutant.name)) {
+        if only.as_ref().is_some_and(|names| !names.contains(&mutant.name)) {
             continue;
         }
         let seeds = if mutant.redundant.is_some() && only.is_none() { seeds.min(REDUNDANT_SEEDS) } else { seeds };
@@ -104,12 +94,6 @@ fn main() -> ExitCode {
     } else {
         ExitCode::FAILURE
     }
-}
-
-/// `K/N`, with K below N.
-fn parse_share(text: &str) -> Option<(usize, usize)> {
-    let (remainder, divisor) = text.split_once('/')?;
-    Some((remainder.parse().ok()?, divisor.parse().ok()?)).filter(|(remainder, divisor)| remainder < divisor)
 }
 
 /// Runs the simulator's own command line.

@@ -2,13 +2,12 @@
 
 use std::cell::Cell;
 use std::fmt;
-use std::ops::RangeInclusive;
 use std::panic::catch_unwind;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{Builder, available_parallelism, scope};
 
 use quorate::mutant::Mutant;
-use quorate_sim_mutated::{Options, Overrides, directed, panic_text, run_caught};
+use quorate_sim::{Options, Overrides, directed, panic_text, run_caught};
 
 /// Unoptimised builds keep large values on the stack during a step.
 const STACK_BYTES: usize = 64 << 20;
@@ -134,21 +133,4 @@ fn passes_on_the_original(mutant: &Mutant, test: Test) -> bool {
         }
         Test::Scenario(index) => catch_unwind(quorate_sim::directed::ALL[index].play).is_ok(),
     }
-}
-
-/// Compares the traces of both builds without a mutant. The error is the first seed that differs.
-pub fn same_as_the_original(seeds: RangeInclusive<u64>) -> Result<(), u64> {
-    let work = move || {
-        for seed in seeds {
-            let original = quorate_sim::run(quorate_sim::Options { trace: true, ..quorate_sim::Options::draw(seed) });
-            let mutated = run_caught(Options { trace: true, ..Options::draw(seed) });
-            let counters = (format!("{:?}", original.counters), format!("{:?}", mutated.counters));
-            if original.trace != mutated.trace || counters.0 != counters.1 {
-                return Err(seed);
-            }
-        }
-        Ok(())
-    };
-    let thread = Builder::new().stack_size(STACK_BYTES).spawn(work).expect("a thread");
-    thread.join().expect("the core panics without a mutant")
 }

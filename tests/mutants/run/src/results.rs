@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::{fmt, fs, io};
 
 use quorate::mutant::{self, Mutant};
-use quorate_sim_mutated::front::print_line;
+use quorate_sim::front::print_line;
 
 use crate::play::{Kill, Test};
 
