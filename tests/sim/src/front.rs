@@ -3,7 +3,7 @@
 use std::fmt;
 use std::process::ExitCode;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use argh::FromArgs;
@@ -36,6 +36,9 @@ struct Arguments {
     /// first seed (default 1)
     #[argh(option, default = "1")]
     from: u64,
+    /// take the seeds whose worlds have more than 7 nodes, which are otherwise passed over
+    #[argh(switch)]
+    large: bool,
     /// run only this seed
     #[argh(option)]
     seed: Option<u64>,
@@ -157,6 +160,12 @@ pub fn command(name: &str, args: &[&str]) -> ExitCode {
 }
 
 impl Arguments {
+    /// The seeds to run. One world in 25 is large, and those would take half of the time.
+    fn chosen_seeds(&self) -> impl Iterator<Item = u64> {
+        let is_wanted = |seed: &u64| self.nodes.is_some() || Options::draw(*seed).is_large() == self.large;
+        (self.from..).filter(is_wanted).take(self.seeds as usize)
+    }
+
     fn overrides(&self) -> Overrides {
         Overrides {
             chance: self.chance,
@@ -202,21 +211,19 @@ struct Sums {
 }
 
 fn many(name: &str, arguments: &Arguments) -> bool {
-    let (from, end) = (arguments.from, arguments.from + arguments.seeds);
-    let next = AtomicU64::new(from);
+    let (seeds, gives_up) = (Mutex::new(arguments.chosen_seeds()), AtomicBool::new(false));
+    let next_seed = || seeds.lock().expect("no thread died").next();
     let sums = Mutex::new(Sums { printed_at: Some(Instant::now()), ..Sums::default() });
     let begun = Instant::now();
     let overrides = arguments.overrides();
     let work = || {
-        loop {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= end {
-                return;
-            }
+        while !gives_up.load(Ordering::Relaxed)
+            && let Some(seed) = next_seed()
+        {
             let report = run_caught(options(name, seed, &overrides));
             take(seed, &report, arguments, &sums);
             if report.violation.is_some() && !arguments.keep_going {
-                next.store(end, Ordering::Relaxed);
+                gives_up.store(true, Ordering::Relaxed);
             }
         }
     };
@@ -244,10 +251,10 @@ fn on_all_threads(arguments: &Arguments, work: impl Fn() + Sync) {
 /// Prints one line for each scenario and seed, as they end. `--seed` leaves the scenarios out.
 fn digests(name: &str, arguments: &Arguments) -> bool {
     let (scenarios, seeds) = match arguments.seed {
-        Some(seed) => (&[][..], seed..seed + 1),
-        None => (directed::ALL, arguments.from..arguments.from + arguments.seeds),
+        Some(seed) => (&[][..], vec![seed]),
+        None => (directed::ALL, arguments.chosen_seeds().collect()),
     };
-    let (left, held) = (Mutex::new((scenarios.iter(), seeds)), AtomicBool::new(true));
+    let (left, held) = (Mutex::new((scenarios.iter(), seeds.into_iter())), AtomicBool::new(true));
     let tell = |test: &dyn fmt::Display, (passed, digest): (bool, u64)| {
         print_line(format_args!("{test} {digest:016x}{}", if passed { "" } else { " FAILED" }));
         held.fetch_and(passed, Ordering::Relaxed);

@@ -148,6 +148,11 @@ pub struct Options {
 }
 
 impl Options {
+    /// True for a world of more than 7 nodes. One with 64 takes as long as a hundred small ones.
+    pub fn is_large(&self) -> bool {
+        self.nodes > 7
+    }
+
     /// A cluster without faults, on which directed tests are based.
     pub fn calm(nodes: u8, qdisk: bool) -> Options {
         Options {

@@ -8,7 +8,7 @@ fn a_thousand_seeds_draw_every_event_and_setting() {
     let work = || {
         let mut coverage = Coverage::default();
         // Large clusters take most of the time, and have nothing of their own.
-        for options in (1..=1000).map(Options::draw).filter(|options| options.nodes <= 7) {
+        for options in (1..=1000).map(Options::draw).filter(|options| !options.is_large()) {
             coverage.add(&run(options));
             if coverage.missing().is_empty() {
                 break;

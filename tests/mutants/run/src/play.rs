@@ -12,9 +12,6 @@ use quorate_sim::{Options, Overrides, directed, panic_text, run_caught};
 /// Unoptimised builds keep large values on the stack during a step.
 const STACK_BYTES: usize = 64 << 20;
 
-/// Seeds with more nodes are skipped: they take most of the time and reveal nothing more.
-const NODES_MAX: u8 = 7;
-
 /// Checkers of progress, not of safety.
 const NOT_SAFETY: [&str; 4] = ["L1", "L2", "busy", "assert"];
 
@@ -110,7 +107,8 @@ fn failing_checker(mutant: &Mutant, test: Test) -> Option<String> {
         Test::Seed(seed) => {
             let overrides = Overrides { watchdog: mutant.watchdog, applies: mutant.applies, ..Overrides::default() };
             let options = Some(Options { services: 0, only_safety: mutant.random_policy, ..overrides.options(seed) })
-                .filter(|options| options.nodes <= NODES_MAX)?;
+                // They take most of the time, and reveal nothing more.
+                .filter(|options| !options.is_large())?;
             Some(run_caught(options).violation?.checker.into())
         }
         Test::Scenario(index) => {
