@@ -42,3 +42,8 @@ pub mod scsi;
 #[cfg(feature = "agent")]
 pub mod ui;
 pub mod wire;
+
+#[cfg(test)]
+#[cfg(feature = "agent")]
+#[path = "../tests/it/support/root.rs"]
+mod test_root;

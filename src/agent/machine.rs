@@ -296,6 +296,9 @@ mod tests {
     /// Needs root, like every agent that writes markers.
     #[test]
     fn the_workload_of_an_open_gate_starts_once_the_marker_can_be_written() {
+        if !crate::test_root::has_root() {
+            return;
+        }
         let (mut machine, cluster) = machine();
         let boot_id = machine.boot_id;
         let waits = |machine: &Machine, wait| machine.workload.mounts()[0].state == MountState::Waiting(wait);

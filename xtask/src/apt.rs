@@ -6,9 +6,11 @@ use std::process::Command;
 use anyhow::{Context, Result, bail, ensure};
 use fs_err as fs;
 
+use crate::test::skips::NeedsRoot;
 use crate::{paths, process};
 
 /// A program of the lab, and the package that provides it.
+#[derive(Clone, Copy)]
 struct Need {
     path: &'static str,
     package: &'static str,
@@ -59,8 +61,17 @@ const FOR_PAGE: &[Need] = &[
     need("/usr/bin/ip", "iproute2"),
 ];
 
+/// Required to build and check our packages.
+const FOR_PACKAGES: &[Need] =
+    &[need("/usr/bin/lintian", "lintian"), need("/usr/bin/rpmlint", "rpmlint"), need("/usr/bin/rpmbuild", "rpm")];
+
 const fn need(path: &'static str, package: &'static str) -> Need {
     Need { path, package }
+}
+
+/// Installs all that `cargo xtask test` needs, at once.
+pub fn ensure_for_tests() -> Result<()> {
+    ensure(&[FOR_IMAGES, FOR_VMS, FOR_DISKS, FOR_RESOURCES, FOR_PACKAGES, FOR_PAGE].concat())
 }
 
 /// Ensures that images can be built.
@@ -75,18 +86,18 @@ pub fn ensure_for_resources() -> Result<()> {
 
 /// Ensures that our packages can be checked.
 pub fn ensure_for_packages() -> Result<()> {
-    ensure(&[need("/usr/bin/lintian", "lintian"), need("/usr/bin/rpmlint", "rpmlint")])
+    ensure(FOR_PACKAGES)
 }
 
 /// Ensures that the Cockpit page can be tested, which requires root.
 pub fn ensure_for_page() -> Result<()> {
-    ensure!(is_root()?, "the test of the page creates namespaces; run it as root");
+    require_root("for the namespaces of the browser and its machines")?;
     ensure(FOR_PAGE)
 }
 
 /// Ensures that the benchmark can run, which requires root.
 pub fn ensure_for_bench() -> Result<()> {
-    ensure!(is_root()?, "the benchmark creates network namespaces; run it as root");
+    require_root("for the network namespaces of the benchmark")?;
     ensure(&[need("/usr/bin/ip", "iproute2")])
 }
 
@@ -102,11 +113,8 @@ pub fn ensure_for_disks() -> Result<()> {
 
 /// Ensures that a complete Debian can be installed, which requires root.
 pub fn ensure_for_systems() -> Result<()> {
-    ensure(FOR_SYSTEMS)?;
-    if !is_root()? {
-        bail!("debootstrap requires root; run this as root, or as root in a container");
-    }
-    Ok(())
+    require_root("to install a Debian with debootstrap")?;
+    ensure(FOR_SYSTEMS)
 }
 
 /// Ensures that images can be built and that VMs can run.
@@ -121,19 +129,19 @@ pub fn ensure_program(path: &'static str, package: &'static str) -> Result<()> {
 }
 
 fn ensure(needs: &[Need]) -> Result<()> {
-    let missing: Vec<&str> =
+    let mut missing: Vec<&str> =
         needs.iter().filter(|need| !Path::new(need.path).exists()).map(|need| need.package).collect();
     if missing.is_empty() {
         return Ok(());
     }
-    if !is_root()? {
-        bail!(
-            "these Debian packages are missing; install them and try again:\n    {}",
-            process::line(install(&missing).env_remove("DEBIAN_FRONTEND"))
-        );
-    }
+    missing.sort_unstable();
+    missing.dedup();
+    require_root(&format!("to run `apt-get install {}`", missing.join(" ")))?;
     update_if_no_lists()?;
-    eprintln!("installing {}", missing.join(" "));
+    eprintln!("About to install these Debian packages, with their dependencies:");
+    missing.chunks(4).for_each(|names| eprintln!("  {}", names.join(" ")));
+    let simulation = process::text(install(&missing).arg("--simulate"))?;
+    replacements(&simulation).iter().for_each(|change| eprintln!("This {change}."));
     process::run(&mut install(&missing))?;
     if missing.contains(&"tgt") && has("/run/systemd/system") {
         // The package starts a target that listens on all addresses of this machine. The lab starts its own daemon
@@ -141,6 +149,18 @@ fn ensure(needs: &[Need]) -> Result<()> {
         process::run(Command::new("systemctl").args(["disable", "--now", "tgt"]))?;
     }
     Ok(())
+}
+
+/// The installed packages that apt would replace or remove, from the output of `apt-get --simulate`.
+fn replacements(simulation: &str) -> Vec<String> {
+    let describe = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        ["Inst", name, old, new, ..] if old.starts_with('[') => {
+            Some(format!("replaces {name} {} by {}", old.trim_matches(['[', ']']), new.trim_start_matches('(')))
+        }
+        ["Remv", name, ..] => Some(format!("REMOVES {name}")),
+        _ => None,
+    };
+    simulation.lines().filter_map(describe).collect()
 }
 
 /// A single call of apt-get that installs `packages` without removing others.
@@ -312,16 +332,30 @@ fn update_if_no_lists() -> Result<()> {
     let have_lists = fs::read_dir("/var/lib/apt/lists").is_ok_and(|mut lists| {
         lists.any(|list| list.is_ok_and(|list| list.file_name().to_string_lossy().contains("_Packages")))
     });
-    if have_lists || !is_root()? {
+    if have_lists {
         return Ok(());
     }
+    require_root("to run `apt-get update`")?;
     process::run(Command::new("apt-get").arg("update"))
 }
 
-fn is_root() -> Result<bool> {
-    Ok(process::output(Command::new("id").arg("-u"))?.trim_ascii() == b"0")
+fn require_root(purpose: &str) -> Result<()> {
+    if !process::is_root() {
+        bail!(NeedsRoot(purpose.into()));
+    }
+    Ok(())
 }
 
 fn has(path: &str) -> bool {
     Path::new(path).exists()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_packages_that_are_there_already_count_as_replaced() {
+        let simulation = "Remv busybox [1:1.35]\nInst zstd (1.5 Debian [amd64])\n\
+                          Inst qemu-utils [1:10.0] (1:7.2 Debian [amd64])\nConf zstd (1.5 Debian [amd64])";
+        assert_eq!(super::replacements(simulation), ["REMOVES busybox", "replaces qemu-utils 1:10.0 by 1:7.2"]);
+    }
 }

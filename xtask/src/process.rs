@@ -15,6 +15,11 @@ pub fn be_quiet() {
     QUIET.store(true, Ordering::Relaxed);
 }
 
+/// Whether this process has the rights of root.
+pub fn is_root() -> bool {
+    rustix::process::geteuid().is_root()
+}
+
 fn trace(command: &Command) {
     if !QUIET.load(Ordering::Relaxed) {
         eprintln!("+ {}", line(command));

@@ -169,9 +169,11 @@ mod tests {
         assert_eq!(withdrawer.withdrawn(), DiskSet::EMPTY);
     }
 
-    /// Needs root for its loop device.
     #[test]
     fn a_disk_in_use_is_tried_again_each_second() {
+        if !crate::test_root::has_root() {
+            return;
+        }
         let (mut withdrawer, wanted, (device, _open)) = (Withdrawer::new(false), request(1, &[0]), loop_device("used"));
         let _mounted = mount(&device).unwrap();
         attempt(&mut withdrawer, 5_000, wanted, &device);
@@ -180,9 +182,11 @@ mod tests {
         assert_eq!(withdrawn(&mut withdrawer, 6_000, wanted), [0]);
     }
 
-    /// Needs root for its loop devices.
     #[test]
     fn a_withdrawal_takes_over_an_inherited_claim_and_follows_the_name() {
+        if !crate::test_root::has_root() {
+            return;
+        }
         let [(first, _first), (second, _second)] = ["withdraw-1", "withdraw-2"].map(loop_device);
         let name = std::env::temp_dir().join(format!("quorate-withdrawn-{}", std::process::id()));
         let (mut claims, inherited) = (Vec::new(), Arc::new(claim_soon(&first)));
@@ -216,6 +220,9 @@ mod tests {
 
     #[test]
     fn only_a_disk_that_is_given_up_is_deleted_and_a_map_without_paths_is_still_in_use() {
+        if !crate::test_root::has_root() {
+            return;
+        }
         if !has_own_sys_block() {
             return;
         }

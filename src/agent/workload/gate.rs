@@ -195,9 +195,11 @@ mod tests {
         fs::remove_dir_all(&root).unwrap();
     }
 
-    /// Needs root for its loop device.
     #[test]
     fn a_clean_leave_counts_while_nothing_uses_the_disks_or_has_written() {
+        if !crate::test_root::has_root() {
+            return;
+        }
         use std::os::unix::fs::OpenOptionsExt;
         let root = std::env::temp_dir().join(format!("quorate-clean-{}", std::process::id()));
         let (device, _open) = claim::tests::loop_device("gate");

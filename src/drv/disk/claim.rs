@@ -302,6 +302,9 @@ pub(crate) mod tests {
 
     #[test]
     fn a_claim_excludes_the_kernel_s_users_and_needs_the_end_of_all_writers() {
+        if !crate::test_root::has_root() {
+            return;
+        }
         let (device, _open) = loop_device("claim");
         let mounted = mount(&device).unwrap();
         assert!(claim(&device).unwrap_err().contains("it is mounted"));
@@ -317,6 +320,9 @@ pub(crate) mod tests {
 
     #[test]
     fn a_writer_is_found_under_another_name_and_in_a_loop_device() {
+        if !crate::test_root::has_root() {
+            return;
+        }
         let (device, _open) = loop_device("alias");
         let alias = PathBuf::from(format!("/dev/quorate-alias-{}", std::process::id()));
         let (kind, number) = (rustix::fs::FileType::BlockDevice, number_of(&device).unwrap());
@@ -332,6 +338,9 @@ pub(crate) mod tests {
 
     #[test]
     fn a_partition_counts_with_all_of_its_disk_but_the_quorum_disk() {
+        if !crate::test_root::has_root() {
+            return;
+        }
         let (disk, _open) = loop_device("partitions");
         let [data, other, qdisk] = partition(&disk);
         let _agent = File::options().write(true).open(&qdisk).unwrap();
@@ -348,6 +357,9 @@ pub(crate) mod tests {
 
     #[test]
     fn a_writer_is_found_on_the_whole_disk_and_on_a_partition() {
+        if !crate::test_root::has_root() {
+            return;
+        }
         for writes_whole in [true, false] {
             let (disk, _open) = loop_device("whole");
             let [part, ..] = partition(&disk);

@@ -385,9 +385,11 @@ mod tests {
         assert_eq!((path.0.run(SEND), path.0.claim.is_some()), (GOOD, true));
     }
 
-    /// Needs root for its loop device.
     #[test]
     fn a_held_path_and_a_map_exclude_each_other() {
+        if !crate::test_root::has_root() {
+            return;
+        }
         let mut path = FakePath::new("exclusive");
         let (device, _open) = crate::drv::disk::claim::tests::loop_device("path");
         path.0.node.clone_from(&device);

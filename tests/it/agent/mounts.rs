@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use crate::support::lab::Lab;
 use crate::support::process::{Agent, wait_for, wait_until};
+use crate::support::root::has_root;
 
 struct Gate {
     // Dropped first, because its mounts are in the directory of the lab.
@@ -18,7 +19,6 @@ struct Gate {
 impl Gate {
     /// Starts node 1 only. `edit` also receives the path of the directory.
     fn start(name: &str, nodes: u8, edit: impl FnOnce(&mut Cluster, &str)) -> Gate {
-        assert!(rustix::process::geteuid().is_root(), "run it as root: sudo -E cargo test --test it mounts::");
         let mut lab = Lab::new(name, nodes, |cluster| cluster.qdisk = None);
         lab.dir = lab.dir.canonicalize().unwrap();
         edit(&mut lab.cluster, lab.dir.to_str().unwrap());
@@ -81,6 +81,9 @@ fn mount(device: &str, directory: &str, kind: &str) -> Mount {
 
 #[test]
 fn mounts_are_made_in_their_order_before_the_workload_starts() {
+    if !has_root() {
+        return;
+    }
     let mut gate = Gate::start("mounts-order", 1, |cluster, dir| {
         cluster.mounts.push(mount("disk", "/storage", "tmpfs")).unwrap();
         cluster.mounts.push(mount("data.img", "/storage/logs", "tmpfs")).unwrap();
@@ -145,6 +148,9 @@ fn mounts_are_made_in_their_order_before_the_workload_starts() {
 
 #[test]
 fn a_refused_mount_is_retried_and_logged_once() {
+    if !has_root() {
+        return;
+    }
     let mut gate = Gate::start("mounts-refused", 1, |cluster, _| {
         let unknown = "no-such-option".try_into().unwrap();
         cluster.mounts.push(Mount { options: unknown, ..mount("data.img", "/storage", "tmpfs") }).unwrap();
@@ -186,6 +192,9 @@ fn a_refused_mount_is_retried_and_logged_once() {
 
 #[test]
 fn nothing_is_mounted_before_the_gate_is_open() {
+    if !has_root() {
+        return;
+    }
     let gate = Gate::start("mounts-closed", 3, |cluster, _| {
         cluster.mounts.push(mount("data.img", "/storage", "tmpfs")).unwrap()
     });

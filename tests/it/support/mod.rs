@@ -5,6 +5,7 @@ pub mod lab;
 pub mod namespace;
 pub mod plocks;
 pub mod process;
+pub mod root;
 pub mod samples;
 pub mod scene;
 pub mod scsi_table;

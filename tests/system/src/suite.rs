@@ -99,12 +99,20 @@ const IN_VMS: &[(&str, When, &str)] = &[
 
 /// All tests. `arguments` tell which of them will run, so that the trials of a scenario can share one boot.
 pub fn tests(arguments: &Arguments) -> Vec<Trial> {
-    let plain = WITHOUT_VMS.iter().map(|&(name, when, run)| test(name, when, move || run().map_err(failed)));
+    let plain =
+        WITHOUT_VMS.iter().map(|&(name, when, run)| test(name, when, move || telling_skips(run()).map_err(failed)));
     plain.chain(IN_VMS.iter().flat_map(|&(name, when, args)| in_vms(name, when, args, arguments))).collect()
 }
 
 fn test(name: &str, when: When, run: impl FnOnce() -> Result<(), Failed> + Send + 'static) -> Trial {
     Trial::test(name, run).with_ignored_flag(when == Full)
+}
+
+fn telling_skips(result: Result<()>) -> Result<()> {
+    if let Err(error) = &result {
+        xtask::test::skips::tell(error)?;
+    }
+    result
 }
 
 fn failed(error: impl std::fmt::Display) -> Failed {
@@ -150,7 +158,7 @@ struct Played {
 impl Played {
     fn play(scenario: &Scenario, run: &Run) -> Self {
         let mut story = Story::begin();
-        let result = scenario.play(run, &mut story);
+        let result = telling_skips(scenario.play(run, &mut story));
         story.table();
         if let Err(error) = &result {
             println!("the scenario has failed: {error:#}");

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use fs_err as fs;
 
 use super::results::{self, Count};
+use super::skips::Skips;
 use crate::build::{self, BINARY_BYTES_MAX};
 use crate::package::{deb, rpm};
 use crate::{apt, paths, process, release};
@@ -53,14 +54,15 @@ const fn check(name: &'static str, kind: Kind, run: fn(bool) -> Result<Count>) -
     Check { name, kind, run }
 }
 
-pub const CHECKS: [Check; 20] = [
+pub const CHECKS: &[Check] = &[
     check("packages", Kind::Plain, packages),
     check("format", Kind::Plain, |_| cargo(&["fmt", "--all", "--check"])),
     check("lint", Kind::Plain, lint),
     check("no_std", Kind::Plain, no_std),
     check("unit", Kind::Plain, unit),
     check("binary", Kind::Plain, binary),
-    check("page", Kind::Plain, |_| this(&["page"])),
+    check("package-lint", Kind::Plain, |_| deb::lint().and(rpm::lint()).map(|()| Count::ONE)),
+    check("page", Kind::Plain, |_| apt::ensure_for_page().and_then(|()| this(&["page"]))),
     check("alerts", Kind::Plain, alerts),
     check("sim::tests", Kind::Computes, |_| cargo_test(&build::SIMULATORS)),
     check("sim::seeds", Kind::Computes, |_| this(&["sim", "--seeds", SEEDS, "--from", &first_seed().to_string()])),
@@ -80,10 +82,11 @@ pub const CHECKS: [Check; 20] = [
 ];
 
 fn packages(_: bool) -> Result<Count> {
-    apt::ensure_for_resources()?;
-    apt::ensure_for_packages()?;
-    apt::ensure_for_page()?;
-    apt::ensure_for_vms().map(|()| Count::NONE)
+    // For any other user, each test names what it lacks.
+    if process::is_root() {
+        apt::ensure_for_tests()?;
+    }
+    Ok(Count::NONE)
 }
 
 fn lint(_: bool) -> Result<Count> {
@@ -113,7 +116,7 @@ fn binary(_: bool) -> Result<Count> {
     let bytes = fs::metadata(build::binary()?)?.len();
     println!("{bytes} bytes, at most {BINARY_BYTES_MAX}");
     ensure!(bytes <= BINARY_BYTES_MAX, "the static binary has {bytes} bytes, above {BINARY_BYTES_MAX}");
-    deb::lint().and(rpm::lint()).map(|()| Count::ONE)
+    Ok(Count::ONE)
 }
 
 /// The rules for Prometheus that the package ships.
@@ -160,6 +163,7 @@ fn model(full: bool) -> Result<Count> {
 
 /// Shows that the measurements work. Their figures are too few for a verdict.
 fn bench(_: bool) -> Result<Count> {
+    apt::ensure_for_bench()?;
     let runs: [&[&str]; 3] = [
         &["bench", "compare", "--only", "failover", "--rounds", "1"],
         &["bench", "latency", "--seconds", "2"],
@@ -180,19 +184,25 @@ fn this(args: &[&str]) -> Result<Count> {
 /// Runs `cargo test`, and adds up the summaries of its programs. The stable libtest has no other form of them.
 fn cargo_test(args: &[&str]) -> Result<Count> {
     let mut command = build::cargo(&["test", "--quiet", "--no-fail-fast"]);
+    let skips = Skips::of(&mut command)?;
     let mut child = command.args(args).stdout(Stdio::piped()).spawn().context("cannot start cargo")?;
     let lines = BufReader::new(child.stdout.take().context("no pipe from cargo")?).lines().map_while(Result::ok);
-    let count: Count = lines.inspect(|line| println!("{line}")).filter_map(|line| summary(&line)).sum();
+    let mut count: Count = lines.inspect(|line| println!("{line}")).filter_map(|line| summary(&line)).sum();
     let status = child.wait()?;
     ensure!(status.success() || count.failed > 0, "failed with {status}: {}", process::line(&command));
     ensure!(count != Count::NONE, "no test has run: {}", process::line(&command));
+    // libtest has counted them as passed.
+    let skipped = skips.reasons()?;
+    count.passed = count.passed.saturating_sub(skipped.len());
+    count.skipped.extend(skipped);
     Ok(count)
 }
 
 fn summary(line: &str) -> Option<Count> {
     let fields: Vec<&str> = line.strip_prefix("test result: ")?.split(' ').collect();
-    let [_, passed, "passed;", failed, "failed;", ..] = fields[..] else { return None };
-    Some(Count { passed: passed.parse().ok()?, failed: failed.parse().ok()? })
+    let [_, passed, "passed;", failed, "failed;", ignored, "ignored;", ..] = fields[..] else { return None };
+    let skipped = vec!["marked as ignored".into(); ignored.parse().ok()?];
+    Some(Count { passed: passed.parse().ok()?, failed: failed.parse().ok()?, skipped })
 }
 
 #[cfg(test)]
@@ -202,7 +212,7 @@ mod tests {
     #[test]
     fn the_summary_of_libtest_is_read() {
         let line = "test result: FAILED. 12 passed; 3 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.01s";
-        assert_eq!(summary(line), Some(Count { passed: 12, failed: 3 }));
+        assert_eq!(summary(line).unwrap().to_string(), "12 passed, 3 failed, 1 skipped");
         assert_eq!(summary("test result_is_ok ... ok"), None);
     }
 }

@@ -2,6 +2,7 @@
 
 mod checks;
 mod results;
+pub mod skips;
 mod system;
 
 use std::path::PathBuf;
@@ -14,7 +15,8 @@ use fs_err as fs;
 
 use self::checks::{CHECKS, Check, Kind};
 use self::results::{Count, Results, Start};
-use crate::process::Process;
+use self::skips::NeedsRoot;
+use crate::process::{self, Process};
 use crate::{git, paths};
 
 /// Run the tests, go on after a failure, and close with a table. Installs the Debian packages that they need.
@@ -66,10 +68,9 @@ impl Test {
         let passed = if self.resume { results.passed(counts)? } else { Vec::new() };
         let ran = self.side_by_side(still_due(&chosen, &passed), &results);
         write_table().and(ran)?;
-        let (table, Count { passed, failed }) = results.table(&chosen)?;
-        println!("\n{table}\n{} s\n{passed} passed, {failed} failed", started.elapsed().as_secs());
-        ensure!(failed == 0, "{failed} of {} tests failed", passed + failed);
-        Ok(())
+        let (table, count) = results.table(&chosen)?;
+        println!("\n{table}\n{} s\n{count}", started.elapsed().as_secs());
+        count.verdict(process::is_root())
     }
 
     /// The known tests, each with whether only `--full` runs it. Listing those on clusters means compiling them, which
@@ -109,7 +110,9 @@ impl Test {
                 system::run(group, results, &start)?;
                 continue;
             };
-            let count = (check.run)(self.full).inspect_err(|error| println!("== {name} FAILED: {error:#}"));
+            let count =
+                (check.run)(self.full).or_else(|error| error.downcast::<NeedsRoot>().map(|why| Count::skip(&why)));
+            let count = count.inspect_err(|error| println!("== {name} FAILED: {error:#}"));
             results.add(name, count, &start)?;
         }
         Ok(())

@@ -1,33 +1,64 @@
 //! The results of tests, in a file that outlives an interrupted run, and as a table.
 
-use std::fmt::Write as _;
+use std::collections::BTreeSet;
+use std::fmt::{self, Write as _};
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Instant;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use fs_err as fs;
 use serde::{Deserialize, Serialize};
 
 use crate::{git, paths, process};
 
 /// Numbers of tests.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Count {
-    pub passed: u32,
-    pub failed: u32,
+    pub passed: usize,
+    pub failed: usize,
+    /// The reason for each test that was skipped.
+    pub skipped: Vec<String>,
 }
 
 impl Count {
-    pub const NONE: Self = Self { passed: 0, failed: 0 };
-    pub const ONE: Self = Self { passed: 1, failed: 0 };
-    pub const FAILURE: Self = Self { passed: 0, failed: 1 };
+    pub const NONE: Self = Self { passed: 0, failed: 0, skipped: Vec::new() };
+    pub const ONE: Self = Self { passed: 1, failed: 0, skipped: Vec::new() };
+    pub const FAILURE: Self = Self { passed: 0, failed: 1, skipped: Vec::new() };
+
+    /// One test that was skipped.
+    pub fn skip(reason: &impl ToString) -> Self {
+        Self { skipped: vec![reason.to_string()], ..Self::NONE }
+    }
+
+    /// Fails if a test has failed. Root can run every test, so for root a skip is a failure too.
+    pub fn verdict(&self, is_root: bool) -> Result<()> {
+        ensure!(self.failed == 0, "{} of {} tests failed", self.failed, self.passed + self.failed);
+        ensure!(
+            !is_root || self.skipped.is_empty(),
+            "{} tests were skipped, although root ran them",
+            self.skipped.len()
+        );
+        Ok(())
+    }
+}
+
+/// The closing line.
+impl fmt::Display for Count {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} passed, {} failed", self.passed, self.failed)?;
+        if self.skipped.is_empty() { Ok(()) } else { write!(f, ", {} skipped", self.skipped.len()) }
+    }
 }
 
 impl std::iter::Sum for Count {
     fn sum<I: Iterator<Item = Self>>(counts: I) -> Self {
-        counts.fold(Self::NONE, |a, b| Self { passed: a.passed + b.passed, failed: a.failed + b.failed })
+        counts.fold(Self::NONE, |a, b| Self {
+            passed: a.passed + b.passed,
+            failed: a.failed + b.failed,
+            skipped: [a.skipped, b.skipped].concat(),
+        })
     }
 }
 
@@ -75,8 +106,9 @@ impl Results {
     /// The names whose latest run has passed, on a commit that `counts`.
     pub fn passed(&self, counts: impl Fn(&str) -> bool) -> Result<Vec<String>> {
         let records = self.read()?;
-        let has_passed =
-            |name: &&String| latest(&records, name).is_some_and(|it| it.count.failed == 0 && counts(&it.commit));
+        let has_passed = |name: &&String| {
+            latest(&records, name).is_some_and(|it| it.count.verdict(true).is_ok() && counts(&it.commit))
+        };
         Ok(records.iter().map(|record| &record.name).filter(has_passed).cloned().collect())
     }
 
@@ -98,15 +130,21 @@ impl Results {
             };
             let failures = records.iter().filter(|record| record.name == *name && record.count.failed > 0).count();
             let result = match count {
-                Count { failed: 0, passed } if failures > 0 => {
+                Count { failed: 0, skipped, .. } if !skipped.is_empty() => format!("{} skipped", skipped.len()),
+                Count { failed: 0, passed, .. } if failures > 0 => {
                     unsteady += 1;
                     format!("{passed} passed, but failed in {failures} runs")
                 }
-                Count { failed: 0, passed } => format!("{passed} passed"),
+                Count { failed: 0, passed, .. } => format!("{passed} passed"),
                 Count { failed, .. } => format!("{failed} FAILED"),
             };
-            counts.push(*count);
+            counts.push(count.clone());
             writeln!(table, "{}", row([name, &result, &seconds.to_string(), commit, date]))?;
+        }
+        for (name, count) in names.iter().zip(&counts) {
+            for reason in BTreeSet::from_iter(&count.skipped) {
+                writeln!(table, "\n{name} skipped: {reason}")?;
+            }
         }
         // The end of a long log is often all that is read of it.
         for Record { name, error, .. } in records.iter().filter(|record| names.contains(&record.name)) {
@@ -143,6 +181,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_skip_is_never_a_pass_and_fails_the_run_of_root() {
+        let dir = tempfile::tempdir().unwrap();
+        let results = Results(dir.path().join("results"));
+        results.add("a", Ok([Count::ONE, Count::skip(&"needs root")].into_iter().sum()), &Start::now()).unwrap();
+        assert!(results.passed(|_| true).unwrap().is_empty());
+        let (table, count) = results.table(&["a".into()]).unwrap();
+        assert!(!table.contains("passed") && table.contains("a skipped: needs root"), "{table}");
+        assert_eq!(count.to_string(), "1 passed, 0 failed, 1 skipped");
+        assert!(count.verdict(false).is_ok() && count.verdict(true).is_err());
+    }
+
+    #[test]
     fn the_latest_result_counts_and_earlier_failures_stay_visible() {
         let dir = tempfile::tempdir().unwrap();
         let results = Results(dir.path().join("results"));
@@ -152,7 +202,7 @@ mod tests {
         assert_eq!(results.passed(|_| true).unwrap(), ["a", "a"]);
         assert!(results.passed(|_| false).unwrap().is_empty());
         let (table, count) = results.table(&["a", "b", "c"].map(String::from)).unwrap();
-        assert_eq!(count, Count { passed: 1, failed: 2 });
+        assert_eq!(count, Count { passed: 1, failed: 2, ..Count::NONE });
         let rows: Vec<&str> = table.lines().skip(2).take(3).map(|row| row.split('|').nth(2).unwrap().trim()).collect();
         assert_eq!(rows, ["1 passed, but failed in 1 runs", "1 FAILED", "NOT RUN"]);
         assert!(table.contains("a FAILED: it broke") && table.ends_with("explanation: 1\n"), "{table}");

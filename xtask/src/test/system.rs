@@ -7,6 +7,7 @@ use fs_err as fs;
 use serde::Deserialize;
 
 use super::results::{Count, Results, Start};
+use super::skips::Skips;
 use crate::{build, paths, process};
 
 /// The time after which a scenario is taken for hung. An hour of the long run takes about 70 minutes with its setup.
@@ -51,12 +52,15 @@ pub fn run(tests: &[&String], results: &Results, start: &Start) -> Result<()> {
         command.args(["--skip", other]);
     }
     // The log decides: a test without a good result in it has failed.
+    let skips = Skips::of(&mut command)?;
     let status = command.status()?;
+    let skipped = skips.reasons()?.pop();
     let log = fs::read_to_string(log.path())?;
     let events: Vec<Event> = log.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
     for test in tests {
         let outcome = match events.iter().rfind(|event| event.name.as_ref() == Some(test)) {
             Some(Event { event, .. }) if event == "ok" => Ok(Count::ONE),
+            _ if let Some(reason) = &skipped => Ok(Count::skip(reason)),
             Some(Event { stdout: Some(why), .. }) => Err(anyhow!("{}", why.trim_end())),
             _ => Err(anyhow!("no result; {status}")),
         };

@@ -65,7 +65,7 @@ impl Mutate {
             bail!("there is no group `{odd}`; the groups are {}", names.join(", "));
         }
         groups.retain(|group| self.groups.is_empty() || self.groups.contains(&group.name));
-        ensure!(rustix::process::geteuid().is_root(), "run it as root: the tests make namespaces");
+        ensure!(process::is_root(), "run it as root: the tests make namespaces");
         let version = process::output(&mut build::cargo(&["mutants", "--version"])).unwrap_or_default();
         ensure!(
             version.trim_ascii().ends_with(VERSION.as_bytes()),

@@ -207,9 +207,11 @@ mod tests {
         assert!(Coverage::new(&cluster).devices.is_on_data_disks(DeviceNode::of("/dev/null").unwrap()));
     }
 
-    /// Needs root for its loop device.
     #[test]
     fn a_file_system_is_checked_again_when_its_disk_is_no_data_disk_any_more() {
+        if !crate::test_root::has_root() {
+            return;
+        }
         let (path, _open) = crate::drv::disk::claim::tests::loop_device("coverage");
         let device = DeviceNode::of(path.to_str().unwrap()).unwrap();
         let mut coverage = Coverage::with("a", DataDisks(Some(vec![device.as_str().into()])));
