@@ -70,16 +70,9 @@ pub fn binary() -> Result<PathBuf> {
     static_program("quorate", "quorate")
 }
 
-/// The simulators' packages, for cargo.
-///
-/// Each call names all of them, whichever it is about: cargo chooses the features of shared crates by the packages that
-/// it is given, and would compile those crates, the core among them, once more for each simulator.
-pub const SIMULATORS: [&str; 8] =
-    ["--profile", "sim", "--package", "quorate-sim", "--package", "quorate-mutants", "--package", "quorate-model"];
-
 /// Builds a simulator, with optimisation and assertions, as a command.
 pub fn simulator(name: &str) -> Result<Command> {
-    process::run(cargo(&["build", "--quiet", "--bin", name]).args(SIMULATORS))?;
+    process::run(&mut cargo(&["build", "--quiet", "--profile", "sim", "--package", name]))?;
     let mut command = Command::new(paths::target().join("sim").join(name));
     command.current_dir(paths::workspace());
     Ok(command)

@@ -9,12 +9,13 @@ use argh::FromArgs;
 use fs_err as fs;
 
 use crate::board::{Board, Format};
-use crate::git::{changed_since, git, has_same_code};
+use crate::git::git;
 use crate::image::extras::Extras;
 use crate::image::kernel::Kernel;
 use crate::image::{Contents, uki};
 use crate::package::{deb, rpm};
 use crate::process::text;
+use crate::test::{Tier, subjects};
 use crate::{build, paths, process, test};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -53,7 +54,7 @@ impl Release {
         let root = paths::workspace();
         check_clean(root)?;
         if !self.candidate {
-            check_evidence(root, &test::names()?)
+            check_evidence(root, &test::gates()?)
                 .context("the evidence is incomplete; --candidate builds without it")?;
             // Cargo does not link again when only the C library has changed.
             process::run(&mut build::cargo(&[
@@ -138,22 +139,20 @@ fn check_clean(root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The page must name a commit with the same shipped code, and have a row for each of these tests that says
-/// that it has passed on that code. So the mend of a test does not void the rows of all the others.
-fn check_evidence(root: &Path, tests: &[String]) -> Result<()> {
+/// The page must have a row for each of these tests which says that it has passed, on a commit since which nothing has
+/// changed that it depends on.
+fn check_evidence(root: &Path, tests: &[(String, Tier)]) -> Result<()> {
     let page = fs::read_to_string(root.join(EVIDENCE))?;
-    let commit = page.lines().find_map(|line| line.strip_prefix("Commit: `")?.strip_suffix('`'));
-    let commit = commit.with_context(|| format!("{EVIDENCE} has no line \"Commit: `HASH`\""))?;
-    let changed = changed_since(root, commit)?;
-    ensure!(changed.is_empty(), "these have changed since {commit}, so the tests must run again:\n{changed}");
     let rows: Vec<Vec<&str>> = page.lines().map(|line| line.split('|').map(str::trim).collect()).collect();
-    let shows = |row: &[&str], name: &str| match *row {
+    let shows = |row: &[&str], (name, tier): &(String, Tier)| match *row {
         // A test that has failed before it passed needs its cause on the page, which only a reader can judge.
-        ["", test, result, _, at, ..] => test == name && result.contains(" passed") && has_same_code(root, at),
+        ["", test, result, _, at, ..] => {
+            test == name && result.contains(" passed") && subjects::is_valid(root, at, name, *tier)
+        }
         _ => false,
     };
-    let open: Vec<&str> =
-        tests.iter().map(String::as_str).filter(|it| !rows.iter().any(|row| shows(row, it))).collect();
+    let open = tests.iter().filter(|test| !rows.iter().any(|row| shows(row, test)));
+    let open: Vec<&str> = open.map(|(name, _)| name.as_str()).collect();
     ensure!(open.is_empty(), "{EVIDENCE} does not say that these have passed on this code:\n{}", open.join("\n"));
     Ok(())
 }
@@ -209,7 +208,7 @@ mod tests {
             run(&["add", "--all"]);
             run(&["-c", "user.name=a", "-c", "user.email=a", "commit", "--no-gpg-sign", "--no-verify", "--message=a"]);
             check_clean(dir.path()).unwrap();
-            check_evidence(dir.path(), &["vm::five".into()])
+            check_evidence(dir.path(), &[("vm::five".into(), Tier::Always)])
                 .map_or_else(|error| error.to_string(), |()| "released".into())
         };
         run(&["init"]);
@@ -217,8 +216,7 @@ mod tests {
             commit(file, "1");
             run(&["rev-parse", "--short=8", "HEAD"]).trim_end().to_owned()
         });
-        let page = format!("Commit: `{hash}`\n| vm::five | 1 passed | 300 | {hash} | 2026-12-29 |\n");
-        assert!(commit(EVIDENCE, "Commit: `HEAD`\n").contains("is not the hash"));
+        let page = format!("| vm::five | 1 passed | 300 | {hash} | 2026-12-29 |\n");
         let ran_on = |other: &str| commit(EVIDENCE, &page.replace(&format!("| {hash}"), &format!("| {other}")));
         assert!(ran_on(&older).ends_with("\nvm::five") && ran_on("HEAD").ends_with("\nvm::five"));
         assert_eq!(ran_on(&later), "released");
@@ -227,7 +225,7 @@ mod tests {
         }
         assert_eq!(commit(EVIDENCE, &page), "released");
         assert_eq!(commit("docs/README.md", "1"), "released");
-        assert!(commit("src/main.rs", "2").ends_with("run again:\nsrc/main.rs\n"));
+        assert!(commit("src/main.rs", "2").ends_with("\nvm::five"));
     }
 
     #[test]

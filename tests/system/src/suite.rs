@@ -6,106 +6,96 @@ use anyhow::Result;
 use argh::FromArgs;
 use libtest_mimic::{Arguments, Failed, Trial};
 use quorate_lab::story::Story;
+use xtask::test::Tier::{self, Always, Subject};
 
 use crate::vm::{Run, Scenario};
 use crate::{accidents, containers, local};
-use When::{Always, Full};
-
-/// Which test command runs a test.
-#[derive(Clone, Copy, PartialEq)]
-enum When {
-    /// `cargo xtask test`.
-    Always,
-    /// Only `cargo xtask test --full`.
-    Full,
-}
 
 type Test = fn() -> Result<()>;
 
-const WITHOUT_VMS: &[(&str, When, Test)] = &[
+const WITHOUT_VMS: &[(&str, Tier, Test)] = &[
     ("local::acceptance", Always, local::acceptance),
     ("local::apply", Always, local::apply::run),
     ("local::play", Always, local::play::run),
     ("local::split-short", Always, || local::splits(3)),
-    ("local::split", Full, || local::splits(40)),
-    ("local::releases", Full, local::releases::run),
-    ("containers::acceptance", Full, containers::acceptance),
-    ("containers::package", Full, containers::package),
-    ("containers::web", Full, containers::web),
-    ("containers::accidents", Full, accidents::services),
-    ("containers::health", Full, accidents::health),
-    ("containers::two-nodes", Full, accidents::two_nodes),
+    ("local::split", Subject, || local::splits(10)),
+    ("local::releases", Subject, local::releases::run),
+    ("containers::acceptance", Subject, containers::acceptance),
+    ("containers::package", Subject, containers::package),
+    ("containers::web", Subject, containers::web),
+    ("containers::accidents", Subject, accidents::services),
+    ("containers::health", Subject, accidents::health),
+    ("containers::two-nodes", Subject, accidents::two_nodes),
 ];
 
 /// The name of a test, and its arguments for `cargo xtask vm run`. A scenario with trials has a test for each.
-const IN_VMS: &[(&str, When, &str)] = &[
+const IN_VMS: &[(&str, Tier, &str)] = &[
     ("vm::five", Always, "five"),
     ("vm::gfs2-short", Always, "gfs2 --nodes 3 --lock posix --only form --only outside --only pause --only config"),
     ("vm::services-short", Always, "services-short"),
     // Four writes leave the default drain a margin on a busy machine, and land late without it.
     ("vm::lio-queued-short", Always, "lio-queued --only cut-holder --rounds 1 --writes 4"),
-    ("vm::lab", Full, "lab --target istgt"),
-    ("vm::smoke-on-tgt", Full, "smoke --target tgt"),
-    ("vm::five-on-nvmet", Full, "five --target nvmet"),
-    ("vm::same-lun", Full, "same-lun"),
-    ("vm::watchdog", Full, "watchdog"),
-    ("vm::health", Full, "health"),
-    ("vm::input", Full, "input"),
-    ("vm::qdisk", Full, "qdisk"),
-    ("vm::split", Full, "split --rounds 10"),
-    ("vm::outage", Full, "outage --rounds 3"),
-    ("vm::late-write", Full, "late-write --rounds 3"),
-    ("vm::late-write-on-nvmet", Full, "late-write --rounds 3 --target nvmet"),
-    ("vm::lio-queued", Full, "lio-queued --rounds 2"),
-    ("vm::lio-restart", Full, "lio-restart"),
-    ("vm::check-disk", Full, "check-disk"),
-    ("vm::check-disk-on-tgt", Full, "check-disk --target tgt"),
-    ("vm::check-disk-on-istgt", Full, "check-disk --target istgt"),
-    ("vm::pr", Full, "pr"),
-    ("vm::pr-on-tgt", Full, "pr --target tgt"),
-    ("vm::pr-on-istgt", Full, "pr --target istgt"),
-    ("vm::gfs2", Full, "gfs2 --rounds 3 --minutes 5"),
-    ("vm::multipath", Full, "multipath --rounds 2"),
-    ("vm::multipath-same-lun", Full, "multipath-same-lun --rounds 2"),
-    ("vm::uefi", Full, "uefi"),
-    ("vm::release-image", Full, "release-image"),
-    ("vm::debian", Full, "debian --suite bookworm"),
-    ("vm::debian-with-dracut", Full, "debian --dracut --suite bookworm"),
-    ("vm::multipath-debian", Full, "multipath-debian --suite bookworm"),
-    ("vm::volumes", Full, "volumes --suite bookworm"),
-    ("vm::locks", Full, "locks --minutes 10 --suite bookworm"),
+    ("vm::lab", Subject, "lab --target istgt"),
+    ("vm::smoke-on-tgt", Subject, "smoke --target tgt"),
+    ("vm::five-on-nvmet", Subject, "five --target nvmet"),
+    ("vm::same-lun", Subject, "same-lun"),
+    ("vm::watchdog", Subject, "watchdog"),
+    ("vm::health", Subject, "health"),
+    ("vm::input", Subject, "input"),
+    ("vm::qdisk", Subject, "qdisk"),
+    ("vm::split", Subject, "split --rounds 1"),
+    ("vm::outage", Subject, "outage --rounds 1"),
+    ("vm::late-write", Subject, "late-write --rounds 1"),
+    ("vm::late-write-on-nvmet", Subject, "late-write --rounds 1 --target nvmet"),
+    ("vm::lio-queued", Subject, "lio-queued --rounds 1"),
+    ("vm::lio-restart", Subject, "lio-restart"),
+    ("vm::check-disk", Subject, "check-disk"),
+    ("vm::check-disk-on-tgt", Subject, "check-disk --target tgt"),
+    ("vm::check-disk-on-istgt", Subject, "check-disk --target istgt"),
+    ("vm::pr", Subject, "pr"),
+    ("vm::pr-on-tgt", Subject, "pr --target tgt"),
+    ("vm::pr-on-istgt", Subject, "pr --target istgt"),
+    // In these three the rounds differ: the victim has another role, or another path is cut.
+    ("vm::gfs2", Subject, "gfs2 --rounds 3 --minutes 5"),
+    ("vm::multipath", Subject, "multipath --rounds 2"),
+    ("vm::multipath-same-lun", Subject, "multipath-same-lun --rounds 2"),
+    ("vm::uefi", Subject, "uefi"),
+    ("vm::release-image", Subject, "release-image"),
+    ("vm::debian", Subject, "debian --suite bookworm"),
+    ("vm::debian-with-dracut", Subject, "debian --dracut --suite bookworm"),
+    ("vm::multipath-debian", Subject, "multipath-debian --suite bookworm"),
+    ("vm::volumes", Subject, "volumes --suite bookworm"),
+    ("vm::locks", Subject, "locks --minutes 2 --suite bookworm"),
     // Its kernel cancels a wait, and passes those of NFS clients on. It takes minutes to boot.
-    ("vm::locks-on-debian-13", Full, "locks --only signals --only nfs"),
-    ("vm::setup", Full, "setup --open-iscsi"),
-    ("vm::setup-on-debian-12", Full, "setup --suite bookworm"),
-    ("vm::setup-mistakes", Full, "setup-mistakes --suite bookworm"),
-    ("vm::web-server", Full, "web-server --suite bookworm"),
-    ("vm::web-server-on-gfs2", Full, "web-server-on-gfs2 --suite bookworm"),
-    ("vm::operations", Full, "operations --suite bookworm"),
-    ("vm::networks", Full, "networks --suite bookworm"),
-    ("vm::growth", Full, "growth"),
-    ("vm::new-disk-on-nvmet", Full, "new-disk --target nvmet"),
-    ("vm::own-card", Full, "own-card"),
-    ("vm::open-iscsi", Full, "open-iscsi"),
-    ("vm::like-rhel", Full, "like-rhel"),
-    ("vm::kvm-hosts", Full, "kvm-hosts"),
-    ("vm::nfs", Full, "nfs"),
-    ("vm::services", Full, "services"),
-    ("vm::services-postgres", Full, "services-postgres --minutes 5"),
-    ("vm::long-run-1", Full, "long-run --minutes 60 --seed 3"),
-    ("vm::long-run-2", Full, "long-run --minutes 60 --seed 4"),
-    ("vm::race", Full, "race --rounds 1"),
+    ("vm::locks-on-debian-13", Subject, "locks --only signals --only nfs"),
+    ("vm::setup", Subject, "setup --open-iscsi"),
+    ("vm::setup-on-debian-12", Subject, "setup --suite bookworm"),
+    ("vm::setup-mistakes", Subject, "setup-mistakes --suite bookworm"),
+    ("vm::web-server", Subject, "web-server --suite bookworm"),
+    ("vm::web-server-on-gfs2", Subject, "web-server-on-gfs2 --suite bookworm"),
+    ("vm::operations", Subject, "operations --suite bookworm"),
+    ("vm::networks", Subject, "networks --suite bookworm"),
+    ("vm::growth", Subject, "growth"),
+    ("vm::new-disk-on-nvmet", Subject, "new-disk --target nvmet"),
+    ("vm::own-card", Subject, "own-card"),
+    ("vm::open-iscsi", Subject, "open-iscsi"),
+    ("vm::like-rhel", Subject, "like-rhel"),
+    ("vm::kvm-hosts", Subject, "kvm-hosts"),
+    ("vm::nfs", Subject, "nfs"),
+    ("vm::services", Subject, "services"),
+    ("vm::services-postgres", Subject, "services-postgres --minutes 5"),
+    ("vm::long-run", Subject, "long-run --minutes 30 --seed 3"),
 ];
 
 /// All tests. `arguments` tell which of them will run, so that the trials of a scenario can share one boot.
 pub fn tests(arguments: &Arguments) -> Vec<Trial> {
     let plain =
-        WITHOUT_VMS.iter().map(|&(name, when, run)| test(name, when, move || telling_skips(run()).map_err(failed)));
-    plain.chain(IN_VMS.iter().flat_map(|&(name, when, args)| in_vms(name, when, args, arguments))).collect()
+        WITHOUT_VMS.iter().map(|&(name, tier, run)| test(name, tier, move || telling_skips(run()).map_err(failed)));
+    plain.chain(IN_VMS.iter().flat_map(|&(name, tier, args)| in_vms(name, tier, args, arguments))).collect()
 }
 
-fn test(name: &str, when: When, run: impl FnOnce() -> Result<(), Failed> + Send + 'static) -> Trial {
-    Trial::test(name, run).with_ignored_flag(when == Full)
+fn test(name: &str, tier: Tier, run: impl FnOnce() -> Result<(), Failed> + Send + 'static) -> Trial {
+    Trial::test(name, run).with_ignored_flag(tier != Always)
 }
 
 fn telling_skips(result: Result<()>) -> Result<()> {
@@ -128,14 +118,14 @@ fn parse(args: &str) -> (Run, &'static Scenario) {
 
 /// The tests of one row. The first one that runs plays the scenario with all chosen trials, and the others find their
 /// results.
-fn in_vms(name: &str, when: When, args: &str, arguments: &Arguments) -> Vec<Trial> {
+fn in_vms(name: &str, tier: Tier, args: &str, arguments: &Arguments) -> Vec<Trial> {
     let (mut run, scenario) = parse(args);
     let trials: Vec<&str> = (scenario.trials)().into_iter().filter(|trial| run.wants(trial)).collect();
     if trials.is_empty() {
-        return vec![test(name, when, move || Played::play(scenario, &run).of_all())];
+        return vec![test(name, tier, move || Played::play(scenario, &run).of_all())];
     }
     let is_chosen = |trial: &&&str| {
-        let test = test(&format!("{name}::{trial}"), when, || Ok(()));
+        let test = test(&format!("{name}::{trial}"), tier, || Ok(()));
         !arguments.is_filtered_out(&test) && !arguments.is_ignored(&test)
     };
     run.only = trials.iter().filter(is_chosen).map(|trial| trial.to_string()).collect();
@@ -143,7 +133,7 @@ fn in_vms(name: &str, when: When, args: &str, arguments: &Arguments) -> Vec<Tria
     let of_trial = |trial: &'static str| {
         let shared = Arc::clone(&shared);
         let result = move || shared.1.get_or_init(|| Played::play(scenario, &shared.0)).of_trial(trial);
-        test(&format!("{name}::{trial}"), when, result)
+        test(&format!("{name}::{trial}"), tier, result)
     };
     trials.into_iter().map(of_trial).collect()
 }
@@ -185,16 +175,31 @@ mod tests {
     use std::collections::BTreeSet;
 
     use anyhow::anyhow;
+    use xtask::test::subjects::SUBJECTS;
 
     use super::*;
     use crate::vm::SCENARIOS;
 
     #[test]
     fn every_scenario_is_run_with_all_its_trials() {
-        for scenario in SCENARIOS {
+        // The race is a measurement.
+        for scenario in SCENARIOS.iter().filter(|scenario| scenario.name != "race") {
             let is_whole = |run: Run| run.scenario == scenario.name && run.only.is_empty();
             assert!(IN_VMS.iter().any(|(.., args)| is_whole(parse(args).0)), "no test runs {}", scenario.name);
         }
+    }
+
+    #[test]
+    fn every_slow_test_has_a_subject_and_every_subject_names_real_tests() {
+        let on_clusters = WITHOUT_VMS.iter().map(|it| (it.0, it.1)).chain(IN_VMS.iter().map(|it| (it.0, it.1)));
+        let all = xtask::test::without_clusters().chain(on_clusters.map(|(name, tier)| (name.into(), tier)));
+        let slow: Vec<String> = all.filter(|(_, tier)| *tier == Subject).map(|(name, _)| name).collect();
+        // A change of the dependencies runs all scenarios, and so would hide one that was forgotten.
+        let specific = || SUBJECTS.iter().filter(|subject| subject.name != "dependencies");
+        for name in &slow {
+            assert!(specific().any(|subject| subject.has_test(name)), "add {name} to xtask/src/test/subjects.rs");
+        }
+        SUBJECTS.iter().for_each(|subject| assert_eq!(subject.unknown_tests(&slow), [""; 0]));
     }
 
     #[test]

@@ -6,82 +6,73 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use fs_err as fs;
 
+use super::Tier::{self, Always, OnRequest, Subject};
 use super::results::{self, Count};
 use super::skips::Skips;
 use crate::build::{self, BINARY_BYTES_MAX};
 use crate::package::{deb, rpm};
 use crate::{apt, paths, process, release};
 
-/// Simulated clusters for each commit: a minute or two on two cores.
-const SEEDS: &str = "200";
-const POLICY_SEEDS: &str = "60";
-/// Each commit plays one of this many shares of the core's mutants. `--full` plays them all.
-const MUTANT_SHARES: u64 = 8;
-/// Models of some seconds; `cargo xtask model` explores them all, and brings the counterexamples back.
-const MODELS: [&str; 12] = [
-    "growth: 2",
-    "2 + q, 1 crash",
-    "3 of votes 2 1 1",
-    "2 + q, two data disks",
-    "one LUN: 2, a joiner",
-    "survivor down",
-    "queue: 2,",
-    "queue: 3, LIO, a key returns",
-    "earlier key: 2, blackout",
-    "earlier key: 2, it returns",
-    "locks:",
-    "service:",
-];
+/// The simulator's tests that play random worlds. The others are directed scenarios, and tests of its own parts.
+const RANDOM_WORLDS: [&str; 3] = ["seeds::", "coverage::", "plocks::"];
+/// Most unit tests that take time wait for processes, so more of them run at once than there are processors.
+const UNIT_THREADS_MIN: usize = 8;
 
 /// A test, or a program with many.
 pub struct Check {
     pub name: &'static str,
-    pub kind: Kind,
-    /// Gets whether `--full` was given.
-    pub run: fn(bool) -> Result<Count>,
+    pub tier: Tier,
+    /// It can use the processor time that the others leave.
+    pub only_computes: bool,
+    pub run: fn() -> Result<Count>,
 }
 
-#[derive(Clone, Copy, PartialEq)]
-pub enum Kind {
-    Plain,
-    /// It only computes, so it can use the processor time that the others leave.
-    Computes,
-    /// Only `--full` runs it.
-    Full,
+const fn check(name: &'static str, tier: Tier, run: fn() -> Result<Count>) -> Check {
+    Check { name, tier, only_computes: false, run }
 }
 
-const fn check(name: &'static str, kind: Kind, run: fn(bool) -> Result<Count>) -> Check {
-    Check { name, kind, run }
+const fn computation(name: &'static str, tier: Tier, run: fn() -> Result<Count>) -> Check {
+    Check { name, tier, only_computes: true, run }
 }
 
 pub const CHECKS: &[Check] = &[
-    check("packages", Kind::Plain, packages),
-    check("format", Kind::Plain, |_| cargo(&["fmt", "--all", "--check"])),
-    check("lint", Kind::Plain, lint),
-    check("no_std", Kind::Plain, no_std),
-    check("unit", Kind::Plain, unit),
-    check("binary", Kind::Plain, binary),
-    check("package-lint", Kind::Plain, |_| deb::lint().and(rpm::lint()).map(|()| Count::ONE)),
-    check("page", Kind::Plain, |_| apt::ensure_for_page().and_then(|()| this(&["page"]))),
-    check("alerts", Kind::Plain, alerts),
-    check("sim::tests", Kind::Computes, |_| cargo_test(&build::SIMULATORS)),
-    check("sim::seeds", Kind::Computes, |_| this(&["sim", "--seeds", SEEDS, "--from", &first_seed().to_string()])),
-    check("explore", Kind::Computes, |_| this(&["explore", "--singles"])),
-    check("mutants", Kind::Computes, mutants),
-    check("policy", Kind::Computes, |_| this(&["sim", "--random-policy", "--seeds", POLICY_SEEDS])),
-    check("model", Kind::Computes, model),
-    check("rustdoc", Kind::Full, rustdoc),
-    check("book", Kind::Full, |_| installed("mdbook", "0.5.2", &["build"])),
+    check("packages", Always, packages),
+    check("format", Always, || cargo(&["fmt", "--all", "--check"])),
+    check("lint", Always, lint),
+    check("no_std", Always, no_std),
+    // Before the unit tests, some of which would build it while others measure times.
+    check("binary", Always, binary),
+    check("unit", Always, unit),
+    check("package-lint", Always, || deb::lint().and(rpm::lint()).map(|()| Count::ONE)),
+    check("page", Always, || apt::ensure_for_page().and_then(|()| this(&["page"]))),
+    check("alerts", Always, alerts),
+    computation("sim::directed", Always, || {
+        simulator_tests("quorate-sim", RANDOM_WORLDS.map(|module| ["--skip", module]).as_flattened())
+    }),
+    computation("sim::smoke", Always, || this(&["sim", "--seeds", "100"])),
+    computation("sim::kept", Subject, || simulator_tests("quorate-sim", &RANDOM_WORLDS)),
+    computation("sim::seeds", Subject, || fresh_seeds(&["--seeds", "2000"])),
+    computation("sim::large", Subject, || fresh_seeds(&["--seeds", "20", "--large"])),
+    computation("sim::original", Subject, || {
+        process::run(&mut build::simulator("quorate-original")?).map(|()| Count::ONE)
+    }),
+    computation("explore", Subject, || this(&["explore", "--singles"])),
+    computation("mutants", Subject, || this(&["sim", "--mutants"])),
+    computation("policy", Subject, || this(&["sim", "--random-policy", "--seeds", "60"])),
+    computation("model::tests", Subject, || simulator_tests("quorate-model", &[])),
+    computation("model::all", Subject, || this(&["model"])),
+    check("rustdoc", Subject, rustdoc),
+    check("release", Subject, || release::compare_two_builds().map(|()| Count::ONE)),
+    check("fuzz", Subject, || this(&["fuzz", "--seconds", "10"])),
+    check("bench", Subject, bench),
+    check("book", OnRequest, || installed("mdbook", "0.5.2", &["build"])),
     // The advisories change without a commit, and need the internet. The workflow asks for them every night.
-    check("deny", Kind::Full, |_| {
+    check("deny", OnRequest, || {
         installed("cargo-deny", "0.19.0", &["--locked", "--workspace", "check", "bans", "licenses", "sources"])
     }),
-    check("release", Kind::Full, |_| release::compare_two_builds().map(|()| Count::ONE)),
-    check("fuzz", Kind::Full, |_| this(&["fuzz", "--seconds", "10"])),
-    check("bench", Kind::Full, bench),
 ];
 
-fn packages(_: bool) -> Result<Count> {
+fn packages() -> Result<Count> {
     // For any other user, each test names what it lacks.
     if process::is_root() {
         apt::ensure_for_tests()?;
@@ -89,13 +80,13 @@ fn packages(_: bool) -> Result<Count> {
     Ok(Count::NONE)
 }
 
-fn lint(_: bool) -> Result<Count> {
+fn lint() -> Result<Count> {
     cargo(&["clippy", "--quiet", "--workspace", "--all-targets", "--", "--deny", "warnings"])
 }
 
 /// The library without its default feature is `no_std`. Its own sources cannot bring std or alloc back unseen
 /// (tests/it/repo/layers.rs reads them for that); what it depends on could, by a feature.
-fn no_std(_: bool) -> Result<Count> {
+fn no_std() -> Result<Count> {
     let library = ["--package", "quorate", "--no-default-features"];
     cargo(&[&["check", "--quiet", "--lib"], &library[..]].concat())?;
     let mut tree = build::cargo(&["tree", "--prefix", "none", "--edges", "normal,no-proc-macro,features"]);
@@ -108,11 +99,18 @@ fn no_std(_: bool) -> Result<Count> {
 }
 
 /// The simulators' own tests run faster with their optimisation, and are built with what they test.
-fn unit(_: bool) -> Result<Count> {
-    cargo_test(&["--workspace", "--exclude", "quorate-sim", "--exclude", "quorate-model"])
+fn unit() -> Result<Count> {
+    let simulators = ["sim", "model", "mutated", "mutants", "original"].map(|name| format!("--exclude=quorate-{name}"));
+    let threads = std::thread::available_parallelism()?.get().max(UNIT_THREADS_MIN).to_string();
+    let simulators = simulators.each_ref().map(String::as_str);
+    cargo_test(&[&["--workspace"][..], &simulators, &["--", "--test-threads", &threads]].concat())
 }
 
-fn binary(_: bool) -> Result<Count> {
+fn simulator_tests(package: &str, filters: &[&str]) -> Result<Count> {
+    cargo_test(&[&["--profile", "sim", "--package", package, "--"], filters].concat())
+}
+
+fn binary() -> Result<Count> {
     let bytes = fs::metadata(build::binary()?)?.len();
     println!("{bytes} bytes, at most {BINARY_BYTES_MAX}");
     ensure!(bytes <= BINARY_BYTES_MAX, "the static binary has {bytes} bytes, above {BINARY_BYTES_MAX}");
@@ -120,14 +118,14 @@ fn binary(_: bool) -> Result<Count> {
 }
 
 /// The rules for Prometheus that the package ships.
-fn alerts(_: bool) -> Result<Count> {
+fn alerts() -> Result<Count> {
     // Unpacked, because installing the package would start a server.
     let promtool = apt::unpack("prometheus", &["prometheus"])?.join("usr/bin/promtool");
     let tests = paths::workspace().join("tests/data/tables/alerts.yml");
     process::run(Command::new(promtool).args(["test", "rules"]).arg(tests)).map(|()| Count::ONE)
 }
 
-fn rustdoc(_: bool) -> Result<Count> {
+fn rustdoc() -> Result<Count> {
     let mut doc = build::cargo(&["doc", "--quiet", "--workspace", "--lib", "--no-deps", "--document-private-items"]);
     process::run(doc.env("RUSTDOCFLAGS", "--deny warnings")).map(|()| Count::ONE)
 }
@@ -143,26 +141,15 @@ fn installed(name: &str, version: &str, args: &[&str]) -> Result<Count> {
     process::run(Command::new(program).args(args).current_dir(paths::workspace())).map(|()| Count::ONE)
 }
 
-/// Made of the commit, so that each one is tried with seeds of its own, and the same ones whenever it is tried again. 1
-/// without git.
-fn first_seed() -> u64 {
-    results::commit().and_then(|commit| u64::from_str_radix(&commit, 16).ok()).unwrap_or(1)
-}
-
-fn mutants(full: bool) -> Result<Count> {
-    let shares = if full { 1 } else { MUTANT_SHARES };
-    this(&["sim", "--mutants", "--share", &format!("{}/{shares}", first_seed() % shares)])
-}
-
-fn model(full: bool) -> Result<Count> {
-    if full {
-        return this(&["model"]);
-    }
-    MODELS.iter().map(|name| this(&["model", "--models", name])).sum()
+/// The first seed is made of the commit, so that each commit is tried with seeds of its own, and with the same ones
+/// whenever it is tried again. It is 1 without git.
+fn fresh_seeds(options: &[&str]) -> Result<Count> {
+    let first = results::commit().and_then(|commit| u64::from_str_radix(&commit, 16).ok()).unwrap_or(1);
+    this(&[&["sim", "--from", &first.to_string()], options].concat())
 }
 
 /// Shows that the measurements work. Their figures are too few for a verdict.
-fn bench(_: bool) -> Result<Count> {
+fn bench() -> Result<Count> {
     apt::ensure_for_bench()?;
     let runs: [&[&str]; 3] = [
         &["bench", "compare", "--only", "failover", "--rounds", "1"],

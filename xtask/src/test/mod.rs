@@ -3,21 +3,33 @@
 mod checks;
 mod results;
 pub mod skips;
+pub mod subjects;
 mod system;
 
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Instant;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use argh::FromArgs;
 use fs_err as fs;
 
-use self::checks::{CHECKS, Check, Kind};
+use self::checks::{CHECKS, Check};
 use self::results::{Count, Results, Start};
 use self::skips::NeedsRoot;
 use crate::process::{self, Process};
 use crate::{git, paths};
+
+/// When a test runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Tier {
+    /// For every commit: `cargo xtask test`.
+    Always,
+    /// With `--changed` if its subject has changed (see [`subjects`]), and with `--full`.
+    Subject,
+    /// Only by its name. No release waits for it.
+    OnRequest,
+}
 
 /// Run the tests, go on after a failure, and close with a table. Installs the Debian packages that they need.
 #[derive(FromArgs)]
@@ -26,10 +38,16 @@ pub struct Test {
     /// only the tests with these names, or below them: unit, sim, vm, vm::gfs2, vm::gfs2::pause
     #[argh(positional)]
     names: Vec<String>,
-    /// every test and every scenario, which takes hours; writes the table to target/lab/full.md
+    /// also the slow tests of all that differs from --since
+    #[argh(switch)]
+    changed: bool,
+    /// with --changed: the commit to compare with (default: the upstream branch)
+    #[argh(option)]
+    since: Option<String>,
+    /// all that a release needs, which takes hours; writes the table to target/lab/full.md
     #[argh(switch)]
     full: bool,
-    /// with --full: skip the scenarios that have passed since the last whole run began
+    /// with --full: leave out the tests that have passed, and whose subject has not changed since
     #[argh(switch)]
     resume: bool,
     /// print the names of the tests instead of running them
@@ -43,8 +61,15 @@ pub struct Test {
 impl Test {
     pub fn run(self) -> Result<()> {
         ensure!(self.full || !self.resume, "--resume needs --full");
+        ensure!(self.changed || self.since.is_none(), "--since needs --changed");
+        ensure!(!(self.changed && self.full), "give only one of --changed and --full");
         let (started, all) = (Instant::now(), self.all()?);
-        let chosen = choose(&all, &self.names, self.full)?;
+        let mut chosen = choose(&all, &self.names, self.full || self.changed)?;
+        let tier = |test: &str| all.iter().find(|(name, _)| name == test).map_or(Tier::Always, |(_, tier)| *tier);
+        if self.changed {
+            let touched = self.touched()?;
+            chosen.retain(|test| tier(test) == Tier::Always || touched.iter().any(|subject| subject.has_test(test)));
+        }
         if self.list {
             chosen.iter().for_each(|name| println!("{name}"));
             return Ok(());
@@ -64,7 +89,7 @@ impl Test {
         };
         // An interrupted run must not leave the table of an earlier one.
         write_table()?;
-        let counts = |commit: &str| git::has_same_code(paths::workspace(), commit);
+        let counts = |commit: &str, test: &str| subjects::is_valid(paths::workspace(), commit, test, tier(test));
         let passed = if self.resume { results.passed(counts)? } else { Vec::new() };
         let ran = self.side_by_side(still_due(&chosen, &passed), &results);
         write_table().and(ran)?;
@@ -73,11 +98,21 @@ impl Test {
         count.verdict(process::is_root())
     }
 
-    /// The known tests, each with whether only `--full` runs it. Listing those on clusters means compiling them, which
-    /// is left out if nobody asks for one.
-    fn all(&self) -> Result<Vec<(String, bool)>> {
-        let mut all: Vec<_> = CHECKS.iter().map(|check| (check.name.to_owned(), check.kind == Kind::Full)).collect();
-        if (self.full && self.results.is_none()) || self.names.is_empty() || choose(&all, &self.names, true).is_err() {
+    /// The subjects that `--changed` runs.
+    fn touched(&self) -> Result<Vec<&'static subjects::Subject>> {
+        let since = self.since.as_deref().unwrap_or("@{upstream}");
+        let files = git::changed_since(paths::workspace(), since)
+            .with_context(|| format!("cannot compare with {since}; name a commit with --since"))?;
+        let touched: Vec<_> = subjects::touched(&files).collect();
+        let names: Vec<&str> = touched.iter().map(|subject| subject.name).collect();
+        eprintln!("{} files differ from {since}; their subjects: [{}]", files.len(), names.join(", "));
+        Ok(touched)
+    }
+
+    /// The known tests. Listing those on clusters means compiling them, which is left out if nobody asks for one.
+    fn all(&self) -> Result<Vec<(String, Tier)>> {
+        let mut all: Vec<_> = without_clusters().collect();
+        if self.full || self.names.is_empty() || choose(&all, &self.names, true).is_err() {
             eprintln!("compiling the scenarios");
             all.extend(system::list()?);
         }
@@ -87,14 +122,14 @@ impl Test {
     /// Clusters wait most of the time. The simulators use that time, in a second process that gets the processors only
     /// while they would be idle.
     fn side_by_side(&self, names: Vec<&String>, results: &Results) -> Result<()> {
-        let computes = |name: &&String| check(name).is_some_and(|check| check.kind == Kind::Computes);
+        let computes = |name: &&String| check(name).is_some_and(|check| check.only_computes);
         let (beside, others): (Vec<&String>, Vec<&String>) = names.iter().copied().partition(computes);
         if beside.is_empty() || others.is_empty() {
             return self.in_turn(&names, results);
         }
         let (log, mut command) = (paths::lab().join("simulators.log"), Command::new("chrt"));
         command.args(["--idle", "0"]).arg(std::env::current_exe()?).args(["test", "--results"]).arg(&results.0);
-        let mut second = Process::start("simulators", command.args(self.full.then_some("--full")).args(beside), &log)?;
+        let mut second = Process::start("simulators", command.args(beside), &log)?;
         self.in_turn(&others, results)?;
         println!("\n== waiting for the simulators, whose output is in {}", log.display());
         second.wait_and_show()
@@ -110,8 +145,7 @@ impl Test {
                 system::run(group, results, &start)?;
                 continue;
             };
-            let count =
-                (check.run)(self.full).or_else(|error| error.downcast::<NeedsRoot>().map(|why| Count::skip(&why)));
+            let count = (check.run)().or_else(|error| error.downcast::<NeedsRoot>().map(|why| Count::skip(&why)));
             let count = count.inspect_err(|error| println!("== {name} FAILED: {error:#}"));
             results.add(name, count, &start)?;
         }
@@ -119,10 +153,14 @@ impl Test {
     }
 }
 
-/// The names of all tests of `--full`.
-pub fn names() -> Result<Vec<String>> {
-    let on_clusters = system::list()?.into_iter().map(|(name, _)| name);
-    Ok(CHECKS.iter().map(|check| check.name.to_owned()).chain(on_clusters).collect())
+/// The tests that need no cluster of the lab.
+pub fn without_clusters() -> impl Iterator<Item = (String, Tier)> {
+    CHECKS.iter().map(|check| (check.name.to_owned(), check.tier))
+}
+
+/// All tests of `--full`.
+pub fn gates() -> Result<Vec<(String, Tier)>> {
+    Ok(without_clusters().chain(system::list()?).filter(|(_, tier)| *tier != Tier::OnRequest).collect())
 }
 
 /// The tests of all scenarios in which one has not passed. The checks at the end of a scenario are about all its
@@ -136,9 +174,9 @@ fn check(name: &str) -> Option<&'static Check> {
     CHECKS.iter().find(|check| check.name == name)
 }
 
-/// The tests that these names select, in their usual order. Without `full`, a name selects tests of `--full` only if it
-/// has no others.
-fn choose(all: &[(String, bool)], names: &[String], full: bool) -> Result<Vec<String>> {
+/// The tests that these names select, in their usual order. A name selects tests of a later tier only if it
+/// has none of the wanted ones.
+fn choose(all: &[(String, Tier)], names: &[String], full: bool) -> Result<Vec<String>> {
     let mut chosen = Vec::new();
     for name in names.iter().map(Some).chain(names.is_empty().then_some(None)) {
         let is_below = |test: &str| name.is_none_or(|name| format!("{test}::").starts_with(&format!("{name}::")));
@@ -148,8 +186,9 @@ fn choose(all: &[(String, bool)], names: &[String], full: bool) -> Result<Vec<St
             "there is no test `{}`; --full --list has their names",
             name.map_or("", |name| name)
         );
-        let takes_slow = full || below.iter().all(|(_, is_slow)| *is_slow);
-        chosen.extend(below.into_iter().filter(|(_, is_slow)| takes_slow || !is_slow));
+        let wanted = if full { Tier::Subject } else { Tier::Always };
+        let last = below.iter().map(|(_, tier)| *tier).min().map_or(wanted, |first| first.max(wanted));
+        chosen.extend(below.into_iter().filter(|(_, tier)| *tier <= last));
     }
     Ok(all.iter().filter(|test| chosen.contains(test)).map(|(test, _)| test.clone()).collect())
 }
@@ -167,13 +206,21 @@ mod tests {
 
     #[test]
     fn a_name_selects_slow_tests_only_if_it_has_no_others() {
-        let all = [("unit", false), ("vm::five", false), ("vm::gfs2-short", false), ("vm::gfs2::cut", true)];
-        let all = all.map(|(name, is_slow)| (name.to_owned(), is_slow));
+        let all = [
+            ("unit", Tier::Always),
+            ("book", Tier::OnRequest),
+            ("vm::five", Tier::Always),
+            ("vm::gfs2-short", Tier::Always),
+            ("vm::gfs2::cut", Tier::Subject),
+        ];
+        let all = all.map(|(name, tier)| (name.to_owned(), tier));
         let chosen = |names: &str, full| {
             let names: Vec<String> = names.split_whitespace().map(String::from).collect();
             choose(&all, &names, full).map_or("refused".into(), |chosen| chosen.join(" "))
         };
         assert_eq!(chosen("", false), "unit vm::five vm::gfs2-short");
+        assert_eq!(chosen("", true), "unit vm::five vm::gfs2-short vm::gfs2::cut");
+        assert_eq!(chosen("book", false), "book");
         assert_eq!(chosen("vm", false), "vm::five vm::gfs2-short");
         assert_eq!(chosen("vm", true), "vm::five vm::gfs2-short vm::gfs2::cut");
         assert_eq!(chosen("vm::gfs2 unit", false), "unit vm::gfs2::cut");

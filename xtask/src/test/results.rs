@@ -103,11 +103,11 @@ impl Results {
         Ok(fs::OpenOptions::new().create(true).append(true).open(&self.0)?.write_all(line.as_bytes())?)
     }
 
-    /// The names whose latest run has passed, on a commit that `counts`.
-    pub fn passed(&self, counts: impl Fn(&str) -> bool) -> Result<Vec<String>> {
+    /// The names whose latest run has passed, on a commit that `counts` for that name.
+    pub fn passed(&self, counts: impl Fn(&str, &str) -> bool) -> Result<Vec<String>> {
         let records = self.read()?;
         let has_passed = |name: &&String| {
-            latest(&records, name).is_some_and(|it| it.count.verdict(true).is_ok() && counts(&it.commit))
+            latest(&records, name).is_some_and(|it| it.count.verdict(true).is_ok() && counts(&it.commit, name))
         };
         Ok(records.iter().map(|record| &record.name).filter(has_passed).cloned().collect())
     }
@@ -185,7 +185,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let results = Results(dir.path().join("results"));
         results.add("a", Ok([Count::ONE, Count::skip(&"needs root")].into_iter().sum()), &Start::now()).unwrap();
-        assert!(results.passed(|_| true).unwrap().is_empty());
+        assert!(results.passed(|_, _| true).unwrap().is_empty());
         let (table, count) = results.table(&["a".into()]).unwrap();
         assert!(!table.contains("passed") && table.contains("a skipped: needs root"), "{table}");
         assert_eq!(count.to_string(), "1 passed, 0 failed, 1 skipped");
@@ -199,8 +199,8 @@ mod tests {
         for (name, count) in [("a", None), ("b", Some(Count::ONE)), ("a", Some(Count::ONE)), ("b", None)] {
             results.add(name, count.context("it broke"), &Start::now()).unwrap();
         }
-        assert_eq!(results.passed(|_| true).unwrap(), ["a", "a"]);
-        assert!(results.passed(|_| false).unwrap().is_empty());
+        assert_eq!(results.passed(|_, _| true).unwrap(), ["a", "a"]);
+        assert!(results.passed(|_, _| false).unwrap().is_empty());
         let (table, count) = results.table(&["a", "b", "c"].map(String::from)).unwrap();
         assert_eq!(count, Count { passed: 1, failed: 2, ..Count::NONE });
         let rows: Vec<&str> = table.lines().skip(2).take(3).map(|row| row.split('|').nth(2).unwrap().trim()).collect();

@@ -6,11 +6,12 @@ use anyhow::{Result, anyhow};
 use fs_err as fs;
 use serde::Deserialize;
 
+use super::Tier;
 use super::results::{Count, Results, Start};
 use super::skips::Skips;
 use crate::{build, paths, process};
 
-/// The time after which a scenario is taken for hung. An hour of the long run takes about 70 minutes with its setup.
+/// The time after which a scenario is taken for hung.
 const TIMEOUT: &str = "120m";
 
 /// A line of the log of libtest-mimic.
@@ -25,14 +26,15 @@ fn program() -> Command {
     build::cargo(&["test", "--quiet", "--package", "quorate-system", "--test", "system", "--"])
 }
 
-/// All tests, each with whether only `--full` runs it.
-pub fn list() -> Result<Vec<(String, bool)>> {
+/// All tests, each with its tier.
+pub fn list() -> Result<Vec<(String, Tier)>> {
     let names = |args: &[&str]| -> Result<Vec<String>> {
         let listing = String::from_utf8(process::output(program().arg("--list").args(args))?)?;
         Ok(listing.lines().filter_map(|line| line.strip_suffix(": test")).map(String::from).collect())
     };
     let ignored = names(&["--ignored"])?;
-    Ok(names(&[])?.into_iter().map(|name| (name.clone(), ignored.contains(&name))).collect())
+    let tier = |name: &String| if ignored.contains(name) { Tier::Subject } else { Tier::Always };
+    Ok(names(&[])?.into_iter().map(|name| (name.clone(), tier(&name))).collect())
 }
 
 /// The scenario of a test: `vm::gfs2` for `vm::gfs2::pause`.

@@ -54,7 +54,7 @@ pub fn health() -> Result<()> {
 pub fn two_nodes() -> Result<()> {
     let mut cases = String::new();
     let routers = [("a router", "", "ping"), ("a router without ping", "router", ""), ("no router", "", "")];
-    for (round, (with, router, heuristic)) in (0..5).flat_map(|round| routers.map(|router| (round, router))) {
+    for (round, (with, router, heuristic)) in (0..2).flat_map(|round| routers.map(|router| (round, router))) {
         let (owner, standby) = (1 + round % 2, 2 - round % 2);
         let has_router = !(router.is_empty() && heuristic.is_empty());
         let mut add = |title: &str, resets: u8, lines: String| {

@@ -1,0 +1,168 @@
+//! Which slow tests depend on which files. `--changed` runs the tests of the subjects that a change touches, and a
+//! result of any other test stays valid. The tests of every commit depend on all shipped code.
+
+use std::path::Path;
+
+use super::Tier;
+use crate::git;
+
+/// A part of the product. Both lists have beginnings of names, with blanks between them.
+pub struct Subject {
+    pub name: &'static str,
+    paths: &'static str,
+    tests: &'static str,
+}
+
+pub const SUBJECTS: &[Subject] = &[
+    Subject {
+        name: "core",
+        paths: "src/base/ src/cluster/ src/config/ src/disk/ src/scsi/ src/wire/ tests/sim/ tests/mutants/ \
+                tests/model/",
+        tests: "sim:: explore mutants policy model",
+    },
+    Subject {
+        name: "parsers",
+        paths: "src/config/ src/disk/ src/scsi/ src/wire/ src/ui/console/ src/ui/query tests/fuzz/ \
+                tests/system/src/local/releases",
+        tests: "fuzz local::releases",
+    },
+    Subject {
+        name: "membership",
+        paths: "src/cluster/node/ src/cluster/policy/ src/cluster/rules/ src/cluster/state/ src/disk/ src/heuristics/ \
+                src/agent/net/ src/agent/probes src/drv/probe src/drv/disk/qdisk tests/system/src/vm/qdisk/ \
+                tests/system/src/vm/outage tests/system/src/vm/rounds tests/system/src/vm/same_lun",
+        tests: "local::split containers::acceptance containers::two-nodes vm::qdisk vm::split vm::outage vm::same-lun",
+    },
+    Subject {
+        name: "fencing",
+        paths: "src/cluster/rules/ src/cluster/state/disks/ src/scsi/ src/drv/disk/ src/agent/storage/ src/cli/disk/ \
+                tests/lab/src/vm/target/ tests/scsi_differential/ tests/system/src/vm/lio/ \
+                tests/system/src/vm/multipath/ tests/system/src/vm/check_disk tests/system/src/vm/input \
+                tests/system/src/vm/late_write tests/system/src/vm/pr tests/system/src/vm/selftest",
+        tests: "vm::lab vm::smoke vm::five-on vm::input vm::late-write vm::lio vm::check-disk vm::pr vm::multipath",
+    },
+    Subject {
+        name: "file systems",
+        paths: "src/cluster/lockspaces/ src/cluster/plocks/ src/agent/dlm/ src/agent/workload/ src/drv/dlm/ \
+                src/drv/mount src/cli/mount tests/system/src/vm/gfs2/ tests/system/src/vm/locks/ \
+                tests/system/src/vm/volumes/",
+        tests: "vm::gfs2 vm::formed vm::locks vm::volumes",
+    },
+    Subject {
+        name: "services",
+        paths: "src/cluster/services/ src/agent/services/ src/resource/ tests/system/src/accidents/ \
+                tests/system/src/vm/services/ tests/system/src/vm/formed/",
+        tests: "containers::web containers::accidents vm::services vm::thin-pool vm::nfs",
+    },
+    Subject {
+        name: "reconfiguration",
+        paths: "src/config/change src/agent/config/ src/agent/storage/ src/cli/config/ src/cli/rolling \
+                tests/system/src/vm/new_disk",
+        tests: "vm::growth vm::new-disk",
+    },
+    Subject {
+        name: "health",
+        paths: "src/api/ src/ui/ src/agent/operator/ src/cli/control/ tests/system/src/accidents/ \
+                tests/system/src/vm/health",
+        tests: "containers::health vm::health",
+    },
+    Subject {
+        name: "setup",
+        paths: "src/cli/setup/ src/cli/remote tests/system/src/vm/setup/ tests/system/src/vm/formed/ \
+                docs/guide/first-cluster.md docs/guide/gfs2.md docs/guide/nfs.md docs/guide/operations.md \
+                docs/guide/web-server.md",
+        tests: "vm::setup vm::formed vm::web-server vm::operations vm::kvm-hosts vm::nfs",
+    },
+    Subject {
+        name: "packages",
+        paths: "dist/debian/ dist/quorate.spec xtask/src/package/ src/agent/host/ src/agent/net/cards src/drv/net/ \
+                src/cli/child src/cli/system tests/system/src/containers tests/system/src/vm/debian \
+                tests/system/src/vm/setup/guest",
+        tests: "release containers::package vm::debian vm::networks vm::own-card vm::open-iscsi vm::like-rhel",
+    },
+    Subject {
+        name: "images",
+        paths: "boards/ xtask/src/image/ xtask/src/release src/agent/init tests/system/src/vm/uefi",
+        tests: "release vm::uefi vm::release-image",
+    },
+    Subject {
+        name: "agent",
+        paths: "src/agent/run/ src/agent/machine src/agent/worker src/agent/host/ src/drv/os/ src/drv/sys \
+                src/drv/arena xtask/src/build xtask/src/static.ld tests/bench/ tests/system/src/vm/long_run/",
+        tests: "bench vm::health vm::long-run",
+    },
+    Subject { name: "comments", paths: "src/", tests: "rustdoc" },
+    Subject { name: "dependencies", paths: "Cargo.", tests: "sim:: fuzz release local:: containers:: vm::" },
+];
+
+fn has(beginnings: &str, name: &str) -> bool {
+    beginnings.split_whitespace().any(|beginning| name.starts_with(beginning))
+}
+
+impl Subject {
+    pub fn has_test(&self, test: &str) -> bool {
+        has(self.tests, test)
+    }
+
+    /// The entries of its list that begin none of these names.
+    pub fn unknown_tests(&self, all: &[String]) -> Vec<&str> {
+        self.tests.split_whitespace().filter(|entry| !all.iter().any(|name| name.starts_with(entry))).collect()
+    }
+}
+
+/// The subjects of these files.
+pub fn touched(files: &[String]) -> impl Iterator<Item = &'static Subject> {
+    SUBJECTS.iter().filter(|subject| files.iter().any(|file| has(subject.paths, file)))
+}
+
+/// Everything but documents and tests.
+fn is_shipped(file: &str) -> bool {
+    let is_top_document = file.ends_with(".md") && !file.contains('/');
+    !is_top_document && !has("docs/ tests/ .github/", file)
+}
+
+/// Does a change of these files void the result of a test?
+fn voids(files: &[String], test: &str, tier: Tier) -> bool {
+    match tier {
+        Tier::Always => files.iter().any(|file| is_shipped(file)),
+        Tier::Subject | Tier::OnRequest => touched(files).any(|subject| subject.has_test(test)),
+    }
+}
+
+/// Does a result from this commit count for the checkout? Not if the commit is marked with `+`, for changes that were
+/// not committed.
+pub fn is_valid(root: &Path, commit: &str, test: &str, tier: Tier) -> bool {
+    let is_hash = commit.len() >= 8 && commit.chars().all(|digit| digit.is_ascii_hexdigit());
+    is_hash && git::changed_since(root, commit).is_ok_and(|files| !voids(&files, test, tier))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::paths;
+
+    #[test]
+    fn a_change_voids_only_what_depends_on_it() {
+        let tests = [("unit", Tier::Always), ("sim::seeds", Tier::Subject), ("vm::thin-pool", Tier::Subject)];
+        for (file, want) in [
+            ("README.md", [false, false, false]),
+            ("dist/cockpit/root/main.js", [true, false, false]),
+            ("src/resource/mount.rs", [true, false, true]),
+            ("src/cluster/rules/paxos.rs", [true, true, false]),
+            ("tests/sim/src/check/keys.rs", [false, true, false]),
+            ("Cargo.lock", [true, true, true]),
+        ] {
+            assert_eq!(tests.map(|(test, tier)| voids(&[file.into()], test, tier)), want, "{file}");
+        }
+    }
+
+    /// Otherwise a file that is moved would silently leave its subject.
+    #[test]
+    fn every_path_exists() {
+        for beginning in SUBJECTS.iter().flat_map(|subject| subject.paths.split_whitespace()) {
+            let (dir, name) = beginning.rsplit_once('/').unwrap_or(("", beginning));
+            let mut entries = fs_err::read_dir(paths::workspace().join(dir)).unwrap();
+            assert!(entries.any(|entry| entry.unwrap().file_name().to_string_lossy().starts_with(name)), "{beginning}");
+        }
+    }
+}
