@@ -14,6 +14,7 @@ pub mod qemu;
 mod qmp;
 pub mod relay;
 mod router;
+pub mod shell;
 pub mod switch;
 pub mod target;
 pub mod toolbox;

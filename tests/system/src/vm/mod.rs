@@ -26,7 +26,6 @@ mod same_lun;
 mod selftest;
 mod services;
 mod setup;
-mod shell;
 mod transcript;
 mod uefi;
 mod volumes;

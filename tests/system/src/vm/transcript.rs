@@ -14,8 +14,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use quorate_lab::story::Story;
 use quorate_lab::vm::lab::{Lab, Which};
+use quorate_lab::vm::shell;
 
-use super::{Run, shell};
+use super::Run;
 
 /// The timeout for one line, which may include a boot, or a whole `quorate setup`.
 const DONE_WITHIN: Duration = Duration::from_secs(900);

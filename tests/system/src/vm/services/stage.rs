@@ -5,13 +5,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use quorate_lab::machines::Machines;
 use quorate_lab::story::Story;
+use quorate_lab::vm::shell;
 use quorate_lab::wait;
 use quorate_lab::watch::Watch;
 use serde_json::Value;
 
 use super::{DONE_WITHIN, NODES, other};
 use crate::vm::client::Client;
-use crate::vm::shell;
 
 /// The data disk, whatever the kernel has named it.
 const DISK: &str = "/dev/disk/by-path/*-scsi-0:0:0:0";

@@ -7,9 +7,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use quorate_lab::vm::console;
-use quorate_lab::vm::lab::Lab;
-use quorate_lab::wait;
+
+use super::console;
+use super::lab::Lab;
+use crate::wait;
 
 /// A shell that does not reply within this time may not be running yet, and has then lost the command.
 const GLANCE_WITHIN: Duration = Duration::from_secs(2);
