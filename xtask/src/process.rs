@@ -163,7 +163,8 @@ pub fn line(command: &Command) -> String {
     line
 }
 
-fn quote(word: &str) -> String {
+/// A word in shell notation.
+pub fn quote(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_=+,.:/@%".contains(c);
     if !word.is_empty() && word.chars().all(plain) { word.into() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }

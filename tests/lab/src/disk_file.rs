@@ -99,6 +99,17 @@ impl fmt::Display for DiskFile {
     }
 }
 
+/// Copies the files with this extension to another directory. Holes stay holes.
+pub fn copy_all(extension: &str, from: &Path, to: &Path) -> Result<()> {
+    for entry in fs::read_dir(from)? {
+        let path = entry?.path();
+        if path.extension() == Some(extension.as_ref()) {
+            xtask::process::output(std::process::Command::new("cp").arg(path).arg(to))?;
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -68,6 +68,7 @@ const IN_VMS: &[(&str, Tier, &str)] = &[
     ("vm::locks", Subject, "locks --minutes 2 --suite bookworm"),
     // Its kernel cancels a wait, and passes those of NFS clients on. It takes minutes to boot.
     ("vm::locks-on-debian-13", Subject, "locks --only signals --only nfs"),
+    ("vm::formed", Subject, "formed"),
     ("vm::setup", Subject, "setup --open-iscsi"),
     ("vm::setup-on-debian-12", Subject, "setup --suite bookworm"),
     ("vm::setup-mistakes", Subject, "setup-mistakes --suite bookworm"),

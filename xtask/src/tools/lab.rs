@@ -41,9 +41,10 @@ impl<const INDEX: usize> Forward<INDEX> {
     pub fn run(self) -> Result<()> {
         let args: Vec<&str> = self.args.iter().map(String::as_str).collect();
         let (package, args) = match args[..] {
-            ["bench", ..] => ("quorate-bench", &args[1..]),
-            ["vm", "run", ..] => ("quorate-system", &args[2..]),
-            _ => ("quorate-lab", &args[..]),
+            ["bench", ..] => ("quorate-bench", args[1..].to_vec()),
+            ["vm", "run", ..] => ("quorate-system", args[2..].to_vec()),
+            ["vm", "debian", ..] => ("quorate-system", [&["formed", "--only", "works", "--keep"], &args[2..]].concat()),
+            _ => ("quorate-lab", args),
         };
         process::be_quiet();
         Err(build::lab_program(package)?.args(args).exec()).with_context(|| format!("cannot start {package}"))

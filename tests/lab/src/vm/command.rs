@@ -18,6 +18,7 @@ const EMULATED_TIMING: Timing = Timing { max_pause_ms: 9800, join_wait_ms: 30_00
 const _: () = assert!(EMULATED_TIMING.check().is_ok());
 
 /// Run clusters of QEMU VMs on shared disks with real SCSI-3 persistent reservations. `vm run` runs a scenario.
+/// `vm debian` leaves a formed cluster of installed Debians running, and takes the options of `vm run`.
 #[derive(FromArgs)]
 #[argh(subcommand, name = "vm")]
 pub struct Vm {

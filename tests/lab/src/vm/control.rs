@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::mpsc::{self, Sender};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use fs_err as fs;
 use quorate_guest::line::Command;
 use xtask::paths;
@@ -15,11 +15,14 @@ use xtask::paths;
 use super::console::Console;
 use super::lab::{Lab, Which};
 use super::relay::Path;
+use super::shell;
 use crate::machines::ANSWER_WITHIN;
 use crate::machines::Machines;
 
 /// The commands.
 pub const HELP: &str = "  ask N COMMAND...     run a command on a node's console and print the reply
+  sh N COMMAND...      run a shell command on a node of `vm debian`; node 0 is
+                       the machine of the target
   guest N COMMAND...   run a command of the guest tool, if the image has it:
                        hello, mount, umount, write, append, read, run, work,
                        stop, check (tests/guest/src/line.rs)
@@ -45,10 +48,13 @@ pub const HELP: &str = "  ask N COMMAND...     run a command on a node's console
 
 const READY: &str = "
 The VMs are running. In another terminal:
-  cargo xtask vm console 1     the console of node 1; try `status`
-  cargo xtask vm ctl pause 5   let node 5 fail
+  cargo xtask vm console 1     the console of node 1
+  cargo xtask vm ctl pause 2   let node 2 fail
   cargo xtask vm ctl help      all faults
 The commands of `ctl` work here too. `quit` or Ctrl-C stops the VMs.";
+
+/// The longest silence of `sh`.
+const SHELL_WITHIN: Duration = Duration::from_secs(300);
 
 type Request = (String, Sender<Option<String>>);
 
@@ -144,6 +150,7 @@ fn obey(lab: &mut Lab, args: &[&str]) -> Result<String> {
     let node = || lab.node(ids(0)?);
     match (verb, &rest[rest.len().min(1)..]) {
         ("ask", command) => return node()?.command(&command.join(" "), ANSWER_WITHIN),
+        ("sh", command) => return run_shell(lab, ids(0)?, &command.join(" ")),
         ("guest", command) => {
             let command = Command::parse(&command.join(" ")).map_err(anyhow::Error::msg)?;
             return node()?.line()?.ask(&command, ANSWER_WITHIN);
@@ -180,6 +187,20 @@ fn obey(lab: &mut Lab, args: &[&str]) -> Result<String> {
         _ => bail!("unknown command `{}`; the commands are\n{HELP}", args.join(" ")),
     }
     Ok("done".into())
+}
+
+fn run_shell(lab: &Lab, id: u8, line: &str) -> Result<String> {
+    if id == 0 {
+        return lab.lio()?.0.command(line, ANSWER_WITHIN);
+    }
+    lab.node(id)?.check_on()?;
+    let socket = shell::socket(lab, id);
+    ensure!(socket.exists(), "node {id} has no such shell; use `ask`");
+    // A node that is paused or boots would lose the line, and all other commands would wait for its answer.
+    shell::run(&socket, "true", ANSWER_WITHIN).with_context(|| format!("node {id} does not answer"))?;
+    let (succeeded, printed) = shell::run(&socket, line, SHELL_WITHIN)?;
+    ensure!(succeeded, "`{line}` failed on node {id}:\n{printed}");
+    Ok(printed)
 }
 
 fn all(lab: &Lab) -> Vec<u8> {

@@ -27,7 +27,7 @@ use super::switch::{GATEWAY_PORT, Switch};
 use super::target::{DATA_BYTES, Kind, Layout, Lio, Place, Target, nvmet};
 use super::toolbox;
 use crate::config::Config;
-use crate::disk_file::DiskFile;
+use crate::disk_file::{self, DiskFile};
 use crate::machines::{ANSWER_WITHIN, BOOT_WITHIN, Machines};
 
 /// The timeout for booting with firmware, which is slow under emulation, or with a complete distribution.
@@ -68,6 +68,12 @@ pub struct LabOptions {
     pub two_cards: bool,
     /// Each node has an ACPI ERST, whose records survive a reset and not a loss of power.
     pub pstore: bool,
+    /// The paths to the disks have the ports from this one on, and not any that are free. A guest with its own
+    /// initiator remembers its port, so a lab that is saved needs this.
+    pub first_port: Option<u16>,
+    /// The directory to which [`Lab::save`] has written a lab with the same options. The nodes and the target go on
+    /// from there. The nodes' initiators find their connections closed, and log in again.
+    pub saved: Option<PathBuf>,
 }
 
 impl Default for LabOptions {
@@ -90,6 +96,8 @@ impl Default for LabOptions {
             second_lun: false,
             two_cards: false,
             pstore: false,
+            first_port: None,
+            saved: None,
         }
     }
 }
@@ -243,8 +251,14 @@ impl Lab {
         };
 
         let started = Instant::now();
-        let place =
-            Place { board: &board, kernel: &own_kernel, accelerator, run: &run, data_bytes: options.data_bytes };
+        let place = Place {
+            board: &board,
+            kernel: &own_kernel,
+            accelerator,
+            run: &run,
+            data_bytes: options.data_bytes,
+            saved: options.saved.as_deref(),
+        };
         let target = Target::start(options.target, layout, &place)?;
         eprintln!("target {} is ready at {} after {:.1?}", options.target, target.portal, started.elapsed());
         let ids: Vec<u8> = (1..=options.nodes + u8::from(options.copy_of.is_some())).collect();
@@ -259,7 +273,8 @@ impl Lab {
             vm
         };
         let wire = |id: u8, lun: u8| -> Result<Wire> {
-            let relay = Relay::start(&target.portal)?;
+            let port = options.first_port.map_or(0, |first| first + u16::from(2 * id + lun));
+            let relay = Relay::start_on(port, &target.portal)?;
             let disk = Disk::of(&target, lun, &relay.portal(), &format!("node{id}"));
             Ok(Wire { disk, relay })
         };
@@ -327,7 +342,21 @@ impl Lab {
             },
         };
         lab.observer.boot()?;
+        if let Some(saved) = &options.saved {
+            disk_file::copy_all("qcow2", saved, lab.files())?;
+            lab.nodes.iter().try_for_each(|node| node.restore(saved))?;
+            // Together, or the first ones would miss the others.
+            lab.nodes.iter().try_for_each(|node| node.resume())?;
+        }
         Ok(lab)
+    }
+
+    /// Ends a lab of installed systems on LIO, and writes its machines and their disks to this directory.
+    pub fn save(self, saved: &Path) -> Result<()> {
+        let machines: Vec<&Node> = self.nodes.iter().chain([self.lio()?.0]).collect();
+        machines.iter().try_for_each(|machine| machine.pause())?;
+        machines.iter().try_for_each(|machine| machine.save(saved))?;
+        ["disk", "qcow2"].iter().try_for_each(|extension| disk_file::copy_all(extension, self.files(), saved))
     }
 
     /// The node with this id.

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use fs_err as fs;
 use serde_json::{Value, json};
 use xtask::apt;
@@ -18,6 +18,7 @@ use super::console::{self, Console};
 use super::distro::Installed;
 use super::qmp::Qmp;
 use super::switch;
+use crate::machines::BOOT_WITHIN;
 use crate::wait;
 
 /// The timeout for a new QEMU to open its monitor.
@@ -206,13 +207,41 @@ impl Vm {
 
     /// Starts QEMU. Call it from a thread that lives as long as the VM should; see [`Process`].
     pub fn boot(&self) -> Result<()> {
+        self.start(&[])
+    }
+
+    /// Writes the memory and the devices of a paused VM to this directory, but not its disks.
+    pub fn save(&self, saved: &Path) -> Result<()> {
+        self.qmp("migrate-set-parameters", json!({ "max-bandwidth": u32::MAX }))?;
+        self.qmp("migrate", json!({ "uri": format!("exec:cat >{}", self.state_in(saved)) }))?;
+        wait::until(&format!("{} to be saved", self.name), BOOT_WITHIN, || {
+            let progress = self.qmp("query-migrate", Value::Null)?;
+            ensure!(progress["status"] != "failed", "cannot save {}: {progress}", self.name);
+            Ok((progress["status"] == "completed").then_some(()))
+        })
+    }
+
+    /// Like [`Vm::boot`], from the state that [`Vm::save`] has written. The VM is paused afterwards.
+    pub fn restore(&self, saved: &Path) -> Result<()> {
+        self.start(&["-S", "-incoming", &format!("exec:cat {}", self.state_in(saved))])?;
+        wait::until(&format!("{} to be restored", self.name), BOOT_WITHIN, || {
+            Ok((self.qmp("query-status", Value::Null)?["status"] == "paused").then_some(()))
+        })
+    }
+
+    /// The file of its saved state, as a word for a shell.
+    fn state_in(&self, saved: &Path) -> String {
+        process::quote(&saved.join(&self.name).with_added_extension("state").to_string_lossy())
+    }
+
+    fn start(&self, more: &[&str]) -> Result<()> {
         let mut process = lock(&self.process);
         if process.is_some() {
             bail!("{} is already running", self.name);
         }
         *lock(&self.cursor) = self.console.length();
         let mut command = Command::new("qemu-system-x86_64");
-        command.args(&self.arguments);
+        command.args(&self.arguments).args(more);
         let (input, output) = self.console.open()?;
         *process = Some(Process::start_with(&self.name, &command, &self.log, input.into(), output.into())?);
         Ok(())

@@ -116,7 +116,13 @@ struct State {
 impl Relay {
     /// Opens a path to the target's portal (address and port).
     pub fn start(target: &str) -> Result<Self> {
-        let listener = TcpListener::bind("127.0.0.1:0").context("no port for a path to a disk")?;
+        Self::start_on(0, target)
+    }
+
+    /// The same on this port of the loopback address; 0 stands for any.
+    pub fn start_on(port: u16, target: &str) -> Result<Self> {
+        let listener = TcpListener::bind(("127.0.0.1", port))
+            .with_context(|| format!("cannot open port {port} for a path to a disk; is another lab running?"))?;
         let address = listener.local_addr()?;
         let state = State {
             path: Path::Good,

@@ -4,6 +4,7 @@ mod acceptance;
 mod check_disk;
 mod client;
 mod debian;
+mod formed;
 mod gfs2;
 mod health;
 mod history;
@@ -153,6 +154,12 @@ pub const SCENARIOS: &[Scenario] = &[
         run: uefi::released,
     },
     Scenario { name: "debian", what: "Debian with a GFS2 in /etc/fstab", trials: Vec::new, run: debian::run },
+    Scenario {
+        name: "formed",
+        what: "GFS2 on three installed Debians, which go on from a saved state",
+        trials: || names(&formed::GFS2),
+        run: |run, story| formed::run(run, story, "", &formed::GFS2),
+    },
     Scenario {
         name: "setup",
         what: "the guide to a first cluster, typed into stock Debian",

@@ -72,7 +72,7 @@ pub fn with_guest(
     let kernel = run.options(1, None).fetch_kernels(&board)?.remove(0);
     let files = RunDir::create()?;
     let accelerator = Accelerator::choose(run.kvm);
-    let place = Place { board: &board, kernel: &kernel, accelerator, run: &files, data_bytes: DATA_BYTES };
+    let place = Place { board: &board, kernel: &kernel, accelerator, run: &files, data_bytes: DATA_BYTES, saved: None };
     let target = story.step("the target starts", |_| Target::start(run.target, Layout::TwoLuns, &place))?;
     let initrd = files.file("initiators.cpio");
     let mut vm = Vm::describe("initiators", &board, &kernel, &initrd, &[], accelerator, &files);

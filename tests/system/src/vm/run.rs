@@ -10,6 +10,8 @@ use quorate_lab::vm::lab::{Lab, LabOptions};
 use quorate_lab::vm::target::Kind;
 use quorate_lab::vm::{control, distro};
 use quorate_lab::watch::Watch;
+use xtask::package::deb;
+use xtask::release;
 
 /// Run a scenario on real VMs and print each step. The exit code is 0 only if all checks pass.
 #[derive(FromArgs)]
@@ -32,7 +34,7 @@ pub struct Run {
     /// setup only: the machines log in to the target with open-iscsi
     #[argh(switch)]
     pub open_iscsi: bool,
-    /// setup and release-image only: take the package or the image from this directory of `cargo xtask release`
+    /// setup, formed and release-image only: take the package or the image from this directory of `cargo xtask release`
     #[argh(option)]
     pub release: Option<PathBuf>,
     /// use KVM even if the host has neither kvm_intel nor kvm_amd
@@ -85,6 +87,11 @@ impl Run {
     /// Whether the trial with this name is to be run.
     pub fn wants(&self, trial: &str) -> bool {
         self.only.is_empty() || self.only.iter().any(|only| only == trial)
+    }
+
+    /// The Debian package to test.
+    pub fn package(&self) -> Result<PathBuf> {
+        self.release.as_ref().map_or_else(deb::package, |dir| release::file(dir, "_amd64.deb"))
     }
 
     /// The options of a lab with this many nodes.

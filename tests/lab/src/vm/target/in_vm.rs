@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 use super::Place;
+use crate::disk_file;
 use crate::vm::node::{Guest, Node};
 use crate::vm::qemu::Vm;
 use crate::vm::toolbox;
@@ -52,7 +53,13 @@ pub fn start(
     let network = format!("user,id=wire,restrict=on,hostfwd=tcp:127.0.0.1:{port}-:3260");
     vm.add(&["-netdev", &network]);
     place.board.network.device.iter().for_each(|device| vm.add(&["-device", &format!("{device},netdev=wire")]));
-    vm.boot()?;
-    vm.wait_console(toolbox::READY, READY_WITHIN).with_context(|| format!("the target {name} did not start"))?;
+    if let Some(saved) = place.saved {
+        disk_file::copy_all("disk", saved, place.run.files())?;
+        vm.restore(saved)?;
+        vm.resume()?;
+    } else {
+        vm.boot()?;
+        vm.wait_console(toolbox::READY, READY_WITHIN).with_context(|| format!("the target {name} did not start"))?;
+    }
     Ok(Node::new(vm, Guest::Toolbox))
 }

@@ -17,7 +17,7 @@ const MODULES: &[&str] = &["crc32c_generic", "target_core_iblock", "iscsi_target
 const SYSTEM_BYTES: u64 = 16 << 20;
 
 /// The machine in which LIO runs.
-pub struct Lio<'a>(pub(super) &'a Node);
+pub struct Lio<'a>(pub(in crate::vm) &'a Node);
 
 impl Lio<'_> {
     /// Limits the backing disk of the data LUN to this many writes a second; 0 lifts the limit.

@@ -192,6 +192,8 @@ pub struct Place<'a> {
     pub run: &'a RunDir,
     /// The size of the data disk. Its file is sparse.
     pub data_bytes: u64,
+    /// See `LabOptions::saved`.
+    pub saved: Option<&'a Path>,
 }
 
 impl Target {

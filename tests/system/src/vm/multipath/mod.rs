@@ -62,7 +62,7 @@ pub fn run(run: &Run, story: &mut Story, layout: Layout) -> Result<()> {
     let files = RunDir::create()?;
     println!("logs and disks: {}", files.files().display());
     let accelerator = Accelerator::choose(run.kvm);
-    let place = Place { board: &board, kernel: &kernel, accelerator, run: &files, data_bytes: DATA_BYTES };
+    let place = Place { board: &board, kernel: &kernel, accelerator, run: &files, data_bytes: DATA_BYTES, saved: None };
     let target = Target::start(run.target, layout, &place)?;
     let lun = |index: usize| format!("lun:{}", target.luns[index].number);
     let (data, qdisk) = match layout {

@@ -15,9 +15,7 @@ use quorate_lab::story::Story;
 use quorate_lab::vm::distro::{Installed, Tree};
 use quorate_lab::vm::lab::{Lab, LabOptions};
 use xtask::board::Board;
-use xtask::package::deb;
 use xtask::paths::RunDir;
-use xtask::release;
 
 use super::{QUICK_BOOT, Run};
 use admin::Admin;
@@ -90,8 +88,7 @@ fn run_on(
 fn stock_debian((name, packages): System, run: &Run, files: &RunDir) -> Result<Installed> {
     let tree = Tree::extended(&run.suite, name, &stock(packages), files)?;
     tree.add_unit("lab-terminal.service", terminal::UNIT)?;
-    let package = run.release.as_ref().map_or_else(deb::package, |dir| release::file(dir, "_amd64.deb"))?;
-    into_disk(tree, &package, files)
+    into_disk(tree, &run.package()?, files)
 }
 
 /// The script that installs a stock system with these further packages.

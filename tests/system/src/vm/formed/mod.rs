@@ -1,0 +1,101 @@
+//! Three installed Debians with open-iscsi and a GFS2, as `quorate setup` leaves them. Forming them takes minutes, so
+//! their memory and disks are saved, and each scenario goes on from there.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use fs_err as fs;
+use quorate_lab::story::Story;
+use quorate_lab::vm::distro::{Installed, Tree};
+use quorate_lab::vm::lab::{Lab, LabOptions};
+use quorate_lab::vm::qemu::Accelerator;
+use quorate_lab::vm::target::Kind;
+use xtask::paths::{self, RunDir};
+use xtask::{apt, process};
+
+use super::setup::{BOARD, into_disk, stock};
+use super::{Run, transcript};
+
+/// The name of a trial, and its transcript.
+type Trial = (&'static str, &'static str);
+
+pub const GFS2: [Trial; 2] = [("works", include_str!("works.txt")), ("pause", include_str!("pause.txt"))];
+
+const PACKAGES: &str = "open-iscsi lvm2 e2fsprogs xfsprogs sg3-utils less nano";
+const DISK_BYTES: u64 = 400 << 20;
+/// Below the ports that the kernel hands out.
+const FIRST_PORT: u16 = 23260;
+
+/// Prints a digest of all that a saved cluster is made of, with the package in $0. Its documents do not count.
+const INPUTS: &str = "{ dpkg-deb --fsys-tarfile \"$0\" | tar -xO --exclude ./usr/share/doc && \
+    qemu-system-x86_64 --version && pwd && cat boards/debian.toml dist/debian/DEBIAN/* && cd tests && \
+    cat lab/src/vm/{distro,lab,qemu}.rs lab/src/vm/target/* system/src/vm/{*.sh,setup/*.sh,formed/form.*}; } | sha256sum";
+
+/// Plays the transcript `first`, and then the chosen trials.
+pub fn run(run: &Run, story: &mut Story, first: &str, trials: &[Trial]) -> Result<()> {
+    let mut lab = start(run, story)?;
+    let done = lab.run(|lab| {
+        transcript::steps(story, lab, include_str!("restored.txt"))?;
+        transcript::steps(story, lab, first)?;
+        for (name, steps) in trials.iter().filter(|(name, _)| run.wants(name)) {
+            ensure!(story.trial(name, |story| transcript::steps(story, lab, steps)), "the trial {name} has failed");
+        }
+        Ok(())
+    });
+    run.finish(&mut lab, done)
+}
+
+/// Restores the cluster, after forming it if its inputs have changed. So every run begins in the same way.
+fn start(run: &Run, story: &mut Story) -> Result<Lab> {
+    ensure!(run.target == Kind::Lio, "only a cluster on LIO can be saved");
+    apt::ensure_for_systems()?;
+    apt::ensure_for_vms()?;
+    process::be_quiet();
+    let package = story.step("build the package", |_| run.package())?;
+    let mut digest = Command::new("bash");
+    digest.args(["-o", "pipefail", "-c", INPUTS]).arg(&package).current_dir(paths::workspace());
+    let inputs = format!("{:?} {DISK_BYTES} {}", Accelerator::choose(run.kvm), process::text(&mut digest)?);
+    let saved = paths::cache()?.join(format!("formed-{}", run.suite));
+    // It is written last, so an interrupted run leaves nothing that counts.
+    let stamp = saved.join("inputs");
+    if !fs::read_to_string(&stamp).is_ok_and(|before| before == inputs) {
+        form(run, story, &package, &saved)?;
+        fs::write(stamp, inputs)?;
+    }
+    let options = LabOptions { saved: Some(saved.clone()), ..options(run, &saved) };
+    story.step("restore the saved cluster", |_| Lab::prepare(&options))
+}
+
+fn options(run: &Run, saved: &Path) -> LabOptions {
+    LabOptions {
+        board: BOARD.into(),
+        data_bytes: DISK_BYTES,
+        installed: Some(system(saved)),
+        own_initiator: true,
+        first_port: Some(FIRST_PORT),
+        ..run.options(3, None)
+    }
+}
+
+fn system(saved: &Path) -> Installed {
+    Installed { kernel: saved.join("grub"), initrd: None, root: saved.join("root"), initrd_bytes: (0, 0) }
+}
+
+fn form(run: &Run, story: &mut Story, package: &Path, saved: &Path) -> Result<()> {
+    if saved.exists() {
+        fs::remove_dir_all(saved)?;
+    }
+    fs::create_dir(saved)?;
+    story.step("install Debian and the package", |_| {
+        let files = RunDir::create()?;
+        let tree = Tree::with_second_shell(&run.suite, "formed", &stock(PACKAGES), &files)?;
+        tree.add_file("tmp/quorate.deb", 0o644, fs::read(package)?)?;
+        tree.run(include_str!("form.sh"))?;
+        let (made, kept) = (into_disk(tree, package, &files)?, system(saved));
+        Ok(fs::rename(made.kernel, kept.kernel).and(fs::rename(made.root, kept.root))?)
+    })?;
+    let mut lab = Lab::prepare(&options(run, saved))?;
+    lab.run(|lab| transcript::steps(story, lab, include_str!("form.txt")))?;
+    story.step("save the cluster for later runs", |_| lab.save(saved))
+}
