@@ -69,6 +69,8 @@ const IN_VMS: &[(&str, Tier, &str)] = &[
     // Its kernel cancels a wait, and passes those of NFS clients on. It takes minutes to boot.
     ("vm::locks-on-debian-13", Subject, "locks --only signals --only nfs"),
     ("vm::formed", Subject, "formed"),
+    ("vm::thin-pool", Subject, "thin-pool"),
+    ("vm::thin-pool-on-debian-12", Subject, "thin-pool --suite bookworm"),
     ("vm::setup", Subject, "setup --open-iscsi"),
     ("vm::setup-on-debian-12", Subject, "setup --suite bookworm"),
     ("vm::setup-mistakes", Subject, "setup-mistakes --suite bookworm"),

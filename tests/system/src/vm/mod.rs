@@ -161,6 +161,12 @@ pub const SCENARIOS: &[Scenario] = &[
         run: |run, story| formed::run(run, story, "", &formed::GFS2),
     },
     Scenario {
+        name: "thin-pool",
+        what: "a service's synced files outlast a full thin pool",
+        trials: || names(&formed::THIN_POOL),
+        run: |run, story| formed::run(run, story, formed::THIN_LUN, &formed::THIN_POOL),
+    },
+    Scenario {
         name: "setup",
         what: "the guide to a first cluster, typed into stock Debian",
         trials: Vec::new,

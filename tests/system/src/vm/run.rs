@@ -34,7 +34,8 @@ pub struct Run {
     /// setup only: the machines log in to the target with open-iscsi
     #[argh(switch)]
     pub open_iscsi: bool,
-    /// setup, formed and release-image only: take the package or the image from this directory of `cargo xtask release`
+    /// setup, formed, thin-pool and release-image only: take the package or the image from this directory of
+    /// `cargo xtask release`
     #[argh(option)]
     pub release: Option<PathBuf>,
     /// use KVM even if the host has neither kvm_intel nor kvm_amd

@@ -12,7 +12,7 @@ use crate::vm::node::Node;
 
 /// Without crc32c_generic every login fails: iscsi_target_mod requests it from the crypto layer, and there is no
 /// modprobe to load it.
-const MODULES: &[&str] = &["crc32c_generic", "target_core_iblock", "iscsi_target_mod", "ext4"];
+const MODULES: &[&str] = &["crc32c_generic", "target_core_iblock", "target_core_file", "iscsi_target_mod", "ext4"];
 /// The size of the disk on which the machine keeps its APTPL files.
 const SYSTEM_BYTES: u64 = 16 << 20;
 
@@ -74,6 +74,7 @@ impl Lio<'_> {
     }
 
     /// Runs a command there. `add_lun N MIB` exports a disk in memory, and `remove_lun N` takes it away.
+    /// `add_thin_lun N MIB POOL_MIB` exports a sparse file in /pool, a file system that others can fill.
     pub fn shell(&self, line: &str) -> Result<()> {
         self.0.command(line, ANSWER_WITHIN).map(drop)
     }
@@ -139,7 +140,15 @@ mkdir $group/np/0.0.0.0:3260
 echo 1 > $group/enable
 add_lun() {
     store=$target/core/rd_mcp_0/more$1
-    mkdir -p $store $group/lun/lun_$1 && echo rd_pages=$(($2 * 256)) > $store/control && echo 1 > $store/enable &&
+    export_store $1 rd_pages=$(($2 * 256))
+}
+add_thin_lun() {
+    store=$target/core/fileio_0/more$1
+    mkdir /pool && mount -t tmpfs -o size=$3M pool /pool && truncate -s $2M /pool/lun &&
+        export_store $1 fd_dev_name=/pool/lun,fd_dev_size=$(($2 << 20))
+}
+export_store() {
+    mkdir -p $store $group/lun/lun_$1 && echo $2 > $store/control && echo 1 > $store/enable &&
         printf 'beef%04d' $1 > $store/wwn/vpd_unit_serial && ln -s $store $group/lun/lun_$1/store &&
         for acl in $(ls -d $group/acls/* 2>/dev/null); do
             mkdir $acl/lun_$1 && ln -s $group/lun/lun_$1 $acl/lun_$1/lun

@@ -22,6 +22,27 @@ type Trial = (&'static str, &'static str);
 
 pub const GFS2: [Trial; 2] = [("works", include_str!("works.txt")), ("pause", include_str!("pause.txt"))];
 
+/// Adds a service on a thin LUN.
+pub const THIN_LUN: &str = include_str!("thin-pool/service.txt");
+pub const THIN_POOL: [Trial; 2] = [
+    (
+        "move",
+        concat!(
+            include_str!("thin-pool/fill.txt"),
+            include_str!("thin-pool/move.txt"),
+            include_str!("thin-pool/room.txt")
+        ),
+    ),
+    (
+        "restart",
+        concat!(
+            include_str!("thin-pool/fill.txt"),
+            include_str!("thin-pool/restart.txt"),
+            include_str!("thin-pool/room.txt")
+        ),
+    ),
+];
+
 const PACKAGES: &str = "open-iscsi lvm2 e2fsprogs xfsprogs sg3-utils less nano";
 const DISK_BYTES: u64 = 400 << 20;
 /// Below the ports that the kernel hands out.
@@ -30,7 +51,8 @@ const FIRST_PORT: u16 = 23260;
 /// Prints a digest of all that a saved cluster is made of, with the package in $0. Its documents do not count.
 const INPUTS: &str = "{ dpkg-deb --fsys-tarfile \"$0\" | tar -xO --exclude ./usr/share/doc && \
     qemu-system-x86_64 --version && pwd && cat boards/debian.toml dist/debian/DEBIAN/* && cd tests && \
-    cat lab/src/vm/{distro,lab,qemu}.rs lab/src/vm/target/* system/src/vm/{*.sh,setup/*.sh,formed/form.*}; } | sha256sum";
+    cat lab/src/vm/{distro,lab,qemu}.rs lab/src/vm/target/* system/src/vm/{*.sh,setup/*.sh,formed/form.*}; } | \
+    sha256sum";
 
 /// Plays the transcript `first`, and then the chosen trials.
 pub fn run(run: &Run, story: &mut Story, first: &str, trials: &[Trial]) -> Result<()> {
