@@ -10,7 +10,7 @@ use crate::drv::os::process;
 use crate::drv::sys;
 
 /// Stack size in bytes. Decoding needs little; a list of 256 keys needs a few 2 KiB copies.
-pub const WORKER_STACK_BYTES: usize = 128 * 1024;
+pub const WORKER_STACK_BYTES: usize = process::stack_bytes(128);
 /// Bytes of a worker's stack to prefault.
 const TOUCHED_BYTES: usize = 32 * 1024;
 

@@ -55,7 +55,7 @@ pub fn local() -> Result<PathBuf> {
 /// Like [`local`], from the library that was compiled for the lab. That takes seconds where a release takes minutes.
 pub fn quick() -> Result<PathBuf> {
     // Without the lab among the packages, shared crates would get other features and be compiled again.
-    process::run(cargo(&["build", "--quiet", "--package", "quorate-lab"]).args(AGENT_AND_GUEST))?;
+    process::run(cargo(&["build", "--package", "quorate-lab"]).args(AGENT_AND_GUEST))?;
     Ok(paths::target().join("debug/quorate"))
 }
 
@@ -80,7 +80,7 @@ pub fn simulator(name: &str) -> Result<Command> {
 
 /// Builds a program of the lab, as a command. It has the name of its package.
 pub fn lab_program(package: &str) -> Result<Command> {
-    process::run(&mut cargo(&["build", "--quiet", "--package", package, "--bin", package]))?;
+    process::run(&mut cargo(&["build", "--package", package, "--bin", package]))?;
     Ok(Command::new(paths::target().join("debug").join(package)))
 }
 

@@ -15,7 +15,7 @@ const RECORD_BYTES_MAX: usize = 8192;
 /// Largest record written, in bytes. The kernel accepts up to 1023.
 const LINE_BYTES_MAX: usize = 512;
 /// Stack of the thread that writes.
-const STACK_BYTES: usize = 64 * 1024;
+const STACK_BYTES: usize = super::process::stack_bytes(64);
 /// Records read per call. The rest is left for the next call, so that a flood of messages cannot block the caller.
 const RECORDS_MAX: usize = 4096;
 

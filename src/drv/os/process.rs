@@ -60,6 +60,12 @@ pub fn lock_memory() -> Result<(), Refused> {
     mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE | MlockAllFlags::ONFAULT).map_err(refused)
 }
 
+/// The size of a thread's stack that has this many KiB in the binary that ships. The build for the demo
+/// is not optimised, and keeps several copies of each large value.
+pub const fn stack_bytes(kib: usize) -> usize {
+    if cfg!(debug_assertions) { 8 * kib * 1024 } else { kib * 1024 }
+}
+
 /// Touches this much of the calling thread's stack, so that later calls never wait for a page fault. This also avoids a
 /// bug of QEMU 7.2 without KVM: if a SETcc is the first write to a page, it stores the wrong value, which can turn an
 /// absent `Option` into a present one (docs/guide/targets.md).

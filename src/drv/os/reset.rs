@@ -38,7 +38,7 @@ const ALWAYS_DUMP: &str = "/sys/module/printk/parameters/always_kmsg_dump";
 /// After this time the helper thread assumes that the calling thread is stuck.
 const HELPER_TIMEOUT: Duration = Duration::from_millis(500);
 /// The helper thread only waits and makes one system call.
-const HELPER_STACK_BYTES: usize = 16 * 1024;
+const HELPER_STACK_BYTES: usize = super::process::stack_bytes(16);
 
 struct ResetHandles {
     way: Way,

@@ -11,7 +11,7 @@ use super::clock;
 const FILE_BYTES_MAX: usize = 8192;
 /// Interval between reads. The file appears with the real root, and the offset changes with summer time.
 const READ_EVERY: Duration = Duration::from_secs(10);
-const STACK_BYTES: usize = 64 * 1024;
+const STACK_BYTES: usize = super::process::stack_bytes(64);
 const HEADER_BYTES: usize = 44;
 const DAY_S: i64 = 86_400;
 

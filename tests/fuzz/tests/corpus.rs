@@ -54,7 +54,17 @@ impl Noise {
 }
 
 #[test]
-fn corpus_and_mutations_violate_no_property() {
+fn the_corpus_violates_no_property() {
+    play(0);
+}
+
+/// A search, which not every commit runs: `cargo xtask test fuzz::mutations`.
+#[test]
+fn mutations_of_the_corpus_violate_no_property() {
+    play(RUNS);
+}
+
+fn play(mutations: usize) {
     for target in &TARGETS {
         let begun = Instant::now();
         let kept = kept(target.name);
@@ -67,7 +77,7 @@ fn corpus_and_mutations_violate_no_property() {
             run(name, bytes);
         }
         let mut noise = Noise(0x9e37_79b9_7f4a_7c15);
-        for round in 0..RUNS {
+        for round in 0..mutations {
             let (name, bytes) = &kept[round % kept.len()];
             let (_, other) = &kept[noise.below(kept.len())];
             let mut bytes = bytes.clone();
@@ -75,7 +85,7 @@ fn corpus_and_mutations_violate_no_property() {
             run(&format!("mutation {round}, of {name}"), &bytes);
         }
         println!(
-            "{:<10} {:>4} kept, {RUNS} mutations, {:.1} s",
+            "{:<10} {:>4} kept, {mutations} mutations, {:.1} s",
             target.name,
             kept.len(),
             begun.elapsed().as_secs_f64()

@@ -15,6 +15,8 @@ use crate::{apt, paths, process, release};
 
 /// The simulator's tests that play random worlds. The others are directed scenarios, and tests of its own parts.
 const RANDOM_WORLDS: [&str; 3] = ["seeds::", "coverage::", "plocks::"];
+/// The one test of the fuzz targets that is a search.
+const MUTATIONS: &str = "mutations_of_the_corpus";
 /// Most unit tests that take time wait for processes, so more of them run at once than there are processors.
 const UNIT_THREADS_MIN: usize = 8;
 
@@ -47,10 +49,10 @@ pub const CHECKS: &[Check] = &[
     check("page", Always, || apt::ensure_for_page().and_then(|()| this(&["page"]))),
     check("alerts", Always, alerts),
     computation("sim::directed", Always, || {
-        simulator_tests("quorate-sim", RANDOM_WORLDS.map(|module| ["--skip", module]).as_flattened())
+        optimised_tests("quorate-sim", RANDOM_WORLDS.map(|module| ["--skip", module]).as_flattened())
     }),
     computation("sim::smoke", Always, || this(&["sim", "--seeds", "100"])),
-    computation("sim::kept", Subject, || simulator_tests("quorate-sim", &RANDOM_WORLDS)),
+    computation("sim::kept", Subject, || optimised_tests("quorate-sim", &RANDOM_WORLDS)),
     computation("sim::seeds", Subject, || fresh_seeds(&["--seeds", "2000"])),
     computation("sim::large", Subject, || fresh_seeds(&["--seeds", "20", "--large"])),
     computation("sim::original", Subject, || {
@@ -59,11 +61,12 @@ pub const CHECKS: &[Check] = &[
     computation("explore", Subject, || this(&["explore", "--singles"])),
     computation("mutants", Subject, || this(&["sim", "--mutants"])),
     computation("policy", Subject, || this(&["sim", "--random-policy", "--seeds", "60"])),
-    computation("model::tests", Subject, || simulator_tests("quorate-model", &[])),
+    computation("model::tests", Subject, || optimised_tests("quorate-model", &[])),
     computation("model::all", Subject, || this(&["model"])),
     check("rustdoc", Subject, rustdoc),
     check("release", Subject, || release::compare_two_builds().map(|()| Count::ONE)),
-    check("fuzz", Subject, || this(&["fuzz", "--seconds", "10"])),
+    computation("fuzz::mutations", Subject, || optimised_tests("quorate-fuzz", &[MUTATIONS])),
+    check("fuzz::guided", Subject, || this(&["fuzz", "--seconds", "10"])),
     check("bench", Subject, bench),
     check("book", OnRequest, || installed("mdbook", "0.5.2", &["build"])),
     // The advisories change without a commit, and need the internet. The workflow asks for them every night.
@@ -103,10 +106,10 @@ fn unit() -> Result<Count> {
     let simulators = ["sim", "model", "mutated", "mutants", "original"].map(|name| format!("--exclude=quorate-{name}"));
     let threads = std::thread::available_parallelism()?.get().max(UNIT_THREADS_MIN).to_string();
     let simulators = simulators.each_ref().map(String::as_str);
-    cargo_test(&[&["--workspace"][..], &simulators, &["--", "--test-threads", &threads]].concat())
+    cargo_test(&[&["--workspace"][..], &simulators, &["--", "--skip", MUTATIONS, "--test-threads", &threads]].concat())
 }
 
-fn simulator_tests(package: &str, filters: &[&str]) -> Result<Count> {
+fn optimised_tests(package: &str, filters: &[&str]) -> Result<Count> {
     cargo_test(&[&["--profile", "sim", "--package", package, "--"], filters].concat())
 }
 

@@ -23,7 +23,7 @@ struct Event {
 }
 
 fn program() -> Command {
-    build::cargo(&["test", "--quiet", "--package", "quorate-system", "--test", "system", "--"])
+    build::cargo(&["test", "--quiet", "--profile=dev", "--package", "quorate-system", "--test", "system", "--"])
 }
 
 /// All tests, each with its tier.
