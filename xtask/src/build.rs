@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result};
 use argh::FromArgs;
@@ -16,6 +17,13 @@ const AGENT_AND_GUEST: [&str; 4] = ["--package=quorate", "--package=quorate-gues
 
 /// The limit for the stripped static binary: 3.5 MiB.
 pub const BINARY_BYTES_MAX: u64 = 3584 << 10;
+
+static IS_QUICK: AtomicBool = AtomicBool::new(false);
+
+/// From now on this process builds static programs with the profile `quick`, and not as they ship.
+pub fn be_quick() {
+    IS_QUICK.store(true, Ordering::Relaxed);
+}
 
 /// Build the static binary and print its size.
 #[derive(FromArgs)]
@@ -53,7 +61,7 @@ pub fn local() -> Result<PathBuf> {
 }
 
 /// Like [`local`], from the library that was compiled for the lab. That takes seconds where a release takes minutes.
-pub fn quick() -> Result<PathBuf> {
+pub fn unoptimised() -> Result<PathBuf> {
     // Without the lab among the packages, shared crates would get other features and be compiled again.
     process::run(cargo(&["build", "--package", "quorate-lab"]).args(AGENT_AND_GUEST))?;
     Ok(paths::target().join("debug/quorate"))
@@ -95,12 +103,14 @@ pub fn locker() -> Result<PathBuf> {
 }
 
 fn static_program(package: &str, name: &str) -> Result<PathBuf> {
+    let profile = if IS_QUICK.load(Ordering::Relaxed) { "quick" } else { "release" };
     // An explicit --target keeps the flags away from build scripts and from plain `cargo test`, whose
     // artifacts lie elsewhere; the same flags in .cargo/config.toml would reach those, too.
-    let args = ["build", "--quiet", "--locked", "--release", "--package", package, "--bin", name, "--target", TRIPLE];
+    let args =
+        ["build", "--quiet", "--locked", "--profile", profile, "--package", package, "--bin", name, "--target", TRIPLE];
     let flags: Vec<String> = FLAGS.split_whitespace().map(String::from).chain(without_local_paths()?).collect();
     process::run(cargo(&args).env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f")))?;
-    Ok(paths::target().join(TRIPLE).join("release").join(name))
+    Ok(paths::target().join(TRIPLE).join(profile).join(name))
 }
 
 /// The options that keep the directories of downloaded crates out of the messages of panics. They name this user's home

@@ -42,7 +42,7 @@ pub struct Demo {
 impl Demo {
     pub fn run(self) -> Result<()> {
         process::be_quiet();
-        let binary = if self.release { build::local() } else { build::quick() }?;
+        let binary = if self.release { build::local() } else { build::unoptimised() }?;
         println!("Five real agents on loopback UDP. The disks are files and their reservations are");
         println!("EMULATED (like `{}` in docs/guide/targets.md): nothing is actually fenced.", self.personality);
         println!("A pause is SIGSTOP, and a reset is exit code 86.");

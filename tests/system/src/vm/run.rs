@@ -38,6 +38,9 @@ pub struct Run {
     /// `cargo xtask release`
     #[argh(option)]
     pub release: Option<PathBuf>,
+    /// build the agent with less optimisation, which takes seconds after a small change; it exceeds the budgets of size
+    #[argh(switch)]
+    pub quick: bool,
     /// use KVM even if the host has neither kvm_intel nor kvm_amd
     #[argh(switch)]
     pub kvm: bool,
