@@ -79,7 +79,8 @@ fn run_steps(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let incarnation =
         story.step("it is paused: it is fenced, and the others continue", |story| pause(story, watch, 3))?;
     story.step("it is resumed: it resets, and its service runs again", |story| resume(story, watch, 3, incarnation))?;
-    story.step("a clean reboot: the node unmounts and leaves", |story| reboot(story, watch, 2))
+    story.step("a clean reboot: the node unmounts and leaves", |story| reboot(story, watch, 2))?;
+    story.step("an agent hangs: the watchdog resets its machine", |story| hang(story, watch, 1))
 }
 
 fn alone(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
@@ -103,11 +104,12 @@ fn alone(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let (_, states) = node.shell(&format!("systemctl is-active {units}"), ANSWER_WITHIN)?;
     story.saw(format_args!("{units}: {}", states.replace('\n', " ")));
     ensure!(states.split_whitespace().eq(["active", "activating", "inactive"]), "the units are {states}");
-    agent(story, watch, 1)
+    agent(story, watch, 1).map(drop)
 }
 
 /// Checks that there is one agent process, started in the initramfs, that no longer uses any of its files.
-fn agent(story: &Story, watch: &Watch<'_>, id: u8) -> Result<()> {
+/// Returns its process id.
+fn agent(story: &Story, watch: &Watch<'_>, id: u8) -> Result<String> {
     let find = "for p in /proc/[0-9]*; do case $(tr '\\0' ' ' < $p/cmdline) in @quorate*) echo agent=${p#/proc/}; \
                 ls -l $p/root $p/cwd $p/fd; esac; done 2>/dev/null";
     let printed = watch.lab.node(id)?.command(find, ANSWER_WITHIN)?;
@@ -121,7 +123,7 @@ fn agent(story: &Story, watch: &Watch<'_>, id: u8) -> Result<()> {
     let of_a_root = |to: &&&str| **to != "/" && !is_kept(to.as_ref());
     let other: Vec<&&str> = opened.iter().filter(of_a_root).collect();
     ensure!(other.is_empty(), "the agent still uses {other:?}");
-    Ok(())
+    Ok(found[0].trim().into())
 }
 
 fn joins(story: &mut Story, watch: &Watch<'_>, id: u8, all: &[u8]) -> Result<()> {
@@ -185,6 +187,22 @@ fn resume(story: &mut Story, watch: &Watch<'_>, id: u8, incarnation: u32) -> Res
     let printed = watch.printed(id, &marks)?;
     let why = printed.lines().find(|line| line.contains(RESETS)).map(plain);
     story.saw(why.unwrap_or_else(|| "it was reset by its watchdog".into()));
+    story.saw(format_args!("it boots: {awake}"));
+    returns(story, watch, id, incarnation, &marks)
+}
+
+/// A stopped agent cannot reset its machine. Only the watchdog can.
+fn hang(story: &mut Story, watch: &Watch<'_>, id: u8) -> Result<()> {
+    let incarnation = watch.together(&watch.ids())?[&id];
+    let (node, pid) = (watch.lab.node(id)?, agent(story, watch, id)?);
+    // The record of the service's first run has to outlast the reset.
+    node.command("sync", RECOVERED_WITHIN)?;
+    let marks = watch.marks();
+    node.command(&format!("kill -STOP {pid}"), ANSWER_WITHIN)?;
+    story.did(format_args!("stopped the agent of node {id}"));
+    let awake = watch.wait_for_line(id, AWAKE, &marks, watch.lab.boot_within())?;
+    let printed = watch.printed(id, &marks)?;
+    ensure!(!printed.contains(RESETS) && !printed.contains("Kernel panic"), "not reset by the watchdog: {printed}");
     story.saw(format_args!("it boots: {awake}"));
     returns(story, watch, id, incarnation, &marks)
 }
