@@ -57,8 +57,6 @@ pub enum CannotStart {
     NoSuchNode(NodeId),
     /// Allocating memory, sockets or threads failed.
     Runtime(std::io::Error),
-    /// The configuration fences by watchdog, but this machine's watchdog is unsuitable.
-    Watchdog(String),
     /// Another agent is running on this machine.
     Running,
     /// The lock that would tell cannot be taken.
@@ -93,11 +91,6 @@ impl fmt::Display for CannotStart {
                 write!(f, "the configuration has no node {node}; correct quorate.node= or --node")
             }
             CannotStart::Runtime(why) => write!(f, "{why}"),
-            CannotStart::Watchdog(why) => write!(
-                f,
-                "the configuration fences by watchdog, but this machine has no suitable one: {why}; add one \
-                 (i6300esb, or the module softdog), or use disks with reservations"
-            ),
             CannotStart::Running => f.write_str("already running on this machine; see `quorate status`"),
             CannotStart::Lock(why) => {
                 write!(f, "cannot lock {}: {why}; it needs root and a writable /run", gate::AGENT_LOCK)
@@ -117,11 +110,9 @@ impl CannotStart {
     pub fn exit(&self) -> Exit {
         match self {
             CannotStart::Lock(why) if why.kind() == std::io::ErrorKind::PermissionDenied => Exit::Permission,
-            CannotStart::Runtime(_)
-            | CannotStart::Watchdog(_)
-            | CannotStart::Running
-            | CannotStart::Lock(_)
-            | CannotStart::Cancelled => Exit::Start,
+            CannotStart::Runtime(_) | CannotStart::Running | CannotStart::Lock(_) | CannotStart::Cancelled => {
+                Exit::Start
+            }
             CannotStart::Stale(_) => Exit::StaleBoot,
             CannotStart::Read(..)
             | CannotStart::Unconfigured
@@ -186,12 +177,10 @@ fn daemon(options: &AgentCommand) -> CannotStart {
         let last_words = if options.emulate.is_none() { pstore::last_words(cluster.id, false) } else { None };
         // Blocks until the kernel's random number generator is seeded, before the watchdog is armed.
         clock::random_u64();
-        match cluster.fencing.watchdog.filter(|_| options.emulate.is_some()) {
-            Some(emulated) => watchdog::emulate(emulated.timeout_s).map_err(CannotStart::Runtime)?,
-            None if options.emulate.is_some() && options.watchdog.is_none() => {}
-            None => watchdog::arm(options.watchdog.as_deref().unwrap_or(if exits { "none" } else { WATCHDOG })),
+        if options.emulate.is_none() || options.watchdog.is_some() {
+            watchdog::arm(options.watchdog.as_deref().unwrap_or(if exits { "none" } else { WATCHDOG }));
         }
-        watchdog::suit(&cluster).map_err(CannotStart::Watchdog)?;
+        watchdog::outlast_suspicion(&cluster, 0);
         harden();
         let setup = Setup {
             cluster,
@@ -270,7 +259,7 @@ pub fn first_process() -> ! {
             let (socket, last_words) = (socket::path(socket::NAME), pstore::last_words(cluster.id, true));
             let setup =
                 Setup { cluster, node, boot_id, emulate: None, workload: true, socket, last_words, claims: Vec::new() };
-            watchdog::suit(&setup.cluster).map_err(CannotStart::Watchdog)?;
+            watchdog::outlast_suspicion(&setup.cluster, 0);
             consoles.rename(node_name(&setup.cluster, setup.node));
             Agent::start(setup, std::mem::replace(&mut consoles, Consoles::none())).map_err(CannotStart::Runtime)
         });

@@ -77,7 +77,6 @@ pub struct Status {
     pub view: Option<String>,
     pub phase: Option<String>,
     pub gate_open: Option<String>,
-    pub fences_by_watchdog: bool,
     pub uptime_ms: u64,
     pub cpu_ms: u64,
     pub memory: Memory,
@@ -216,7 +215,6 @@ impl Services {
 pub struct Service {
     pub name: String,
     pub owner: Option<String>,
-    pub awaited: Option<String>,
     pub enabled: bool,
     pub frozen: bool,
     #[serde(default)]

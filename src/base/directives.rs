@@ -25,8 +25,6 @@ pub enum Verb {
     Drain,
     /// End a drain.
     Undrain,
-    /// The named node is off: services with `outside` need not wait for it.
-    Ack,
     /// By the coordinator only: the named node cannot stop the service, and resets itself (rule V3).
     Reset,
     /// By the coordinator only: the service is active on several nodes, and is stopped on all (rule V4).
@@ -41,9 +39,9 @@ pub enum Verb {
 
 impl Verb {
     /// All verbs, in the order of their numbers.
-    pub const ALL: [Verb; 14] = {
+    pub const ALL: [Verb; 13] = {
         use Verb::*;
-        [Start, Stop, Restart, Move, Freeze, Thaw, Drain, Undrain, Ack, Reset, Conflict, ResetAfterFault, Pin, Forget]
+        [Start, Stop, Restart, Move, Freeze, Thaw, Drain, Undrain, Reset, Conflict, ResetAfterFault, Pin, Forget]
     };
 }
 
@@ -52,7 +50,7 @@ impl Verb {
 pub struct ServiceRequest {
     /// The change.
     pub verb: Verb,
-    /// The service; `NONE` for `Drain`, `Undrain` and `Ack`.
+    /// The service; `NONE` for `Drain` and `Undrain`.
     pub service: ServiceId,
     /// The node that the verb names.
     pub node: Option<NodeId>,
@@ -98,13 +96,11 @@ pub struct Directive {
     pub flags: Flags,
     /// The node to which an operator has moved it, for as long as it can run there.
     pub moved_to: Option<NodeId>,
-    /// Only with `outside`: the node that may be running it. Recorded before the start, and cleared after the stop.
-    pub owner: Option<NodeId>,
 }
 
 impl Directive {
     /// The directive of a service about which nothing was decided.
-    pub const NONE: Directive = Directive { flags: Flags::empty(), moved_to: None, owner: None };
+    pub const NONE: Directive = Directive { flags: Flags::empty(), moved_to: None };
 
     /// Carries out a request about this service.
     fn amend(&mut self, request: ServiceRequest) {
@@ -121,7 +117,7 @@ impl Directive {
             Verb::ResetAfterFault => self.flags |= Flags::FAULT_RESET_USED,
             Verb::Conflict => self.flags |= Flags::STOPPED | Flags::CONFLICT,
             Verb::Pin => (self.flags, self.moved_to) = (self.flags | Flags::PINNED, request.node),
-            Verb::Drain | Verb::Undrain | Verb::Ack | Verb::Forget => {}
+            Verb::Drain | Verb::Undrain | Verb::Forget => {}
         }
     }
 }
@@ -138,7 +134,7 @@ pub struct Directives {
 }
 
 const UNUSED: (ServiceId, Directive) = (ServiceId::NONE, Directive::NONE);
-const ENTRY_BYTES: usize = 5;
+const ENTRY_BYTES: usize = 4;
 
 /// A frame carries the same bytes as a slot.
 impl Serialize for Directives {
@@ -178,21 +174,11 @@ impl Directives {
         self.entries.iter_mut().filter(|(id, _)| !is_configured(*id)).for_each(|entry| *entry = UNUSED);
     }
 
-    /// The recorded owners of services with `outside`.
-    pub fn owners(&self) -> NodeSet {
-        self.entries.iter().filter_map(|(_, directive)| directive.owner).collect()
-    }
-
     /// Carries out a request that was made on node `by`.
     pub fn amend(&mut self, by: NodeId, request: ServiceRequest) {
         self.last = Some(Amendment { serial: self.last.map_or(0, |last| last.serial.wrapping_add(1)), by, request });
         match (request.verb, request.node) {
             (Verb::Drain | Verb::Undrain, Some(node)) => self.drained.set(node, request.verb == Verb::Drain),
-            (Verb::Ack, Some(node)) => {
-                for (id, directive) in self.entries.into_iter().filter(|(_, entry)| entry.owner == Some(node)) {
-                    self.set(id, Directive { owner: None, ..directive });
-                }
-            }
             _ => {
                 let mut directive = self.of(request.service);
                 directive.amend(request);
@@ -212,7 +198,7 @@ impl Directives {
         }
         for (bytes, (service, directive)) in bytes[15..].as_chunks_mut().0.iter_mut().zip(&self.entries) {
             let [low, high] = service.0.to_le_bytes();
-            *bytes = [low, high, directive.flags.bits(), byte(directive.moved_to), byte(directive.owner)];
+            *bytes = [low, high, directive.flags.bits(), byte(directive.moved_to)];
         }
         bytes
     }
@@ -231,9 +217,9 @@ impl Directives {
             Amendment { serial, by, request }
         });
         let mut directives = Directives { drained: NodeSet(u64::from_le_bytes(*drained)), last, ..Directives::NONE };
-        for (entry, &[low, high, flags, moved_to, owner]) in directives.entries.iter_mut().zip(rest.as_chunks().0) {
+        for (entry, &[low, high, flags, moved_to]) in directives.entries.iter_mut().zip(rest.as_chunks().0) {
             let flags = Flags::from_bits_truncate(flags);
-            *entry = (id(low, high), Directive { flags, moved_to: NodeId::new(moved_to), owner: NodeId::new(owner) });
+            *entry = (id(low, high), Directive { flags, moved_to: NodeId::new(moved_to) });
         }
         // Values out of range were dropped above, so they show as a difference.
         (directives.encode() == *bytes).then_some(directives)

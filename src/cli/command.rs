@@ -8,7 +8,7 @@ use super::control::check::CheckCommand;
 use super::control::follow::{EventsCommand, WatchCommand};
 use super::control::membership::{
     AdmitCommand, ConfirmOffCommand, DismissCommand, ExpectPauseCommand, FenceCommand, GiveUpCommand, LeaveCommand,
-    ReplaceSlotCommand, TakeOverCommand,
+    ReplaceSlotCommand,
 };
 use super::control::service::{DrainCommand, ServiceCommandLine, UndrainCommand};
 use super::control::shell::ConsoleCommand;
@@ -71,7 +71,6 @@ pub enum Command {
     Fence(FenceCommand),
     ConfirmOff(ConfirmOffCommand),
     ReplaceSlot(ReplaceSlotCommand),
-    TakeOver(TakeOverCommand),
     GiveUp(GiveUpCommand),
     Admit(AdmitCommand),
     Dismiss(DismissCommand),

@@ -52,7 +52,6 @@ pub const CHAPTERS: [Chapter; 7] = [
             "fence",
             "confirm-off",
             "replace-slot",
-            "take-over",
             "give-up",
             "admit",
             "dismiss",

@@ -161,7 +161,6 @@ fn run(agent: impl FnOnce(AgentCommand) -> ExitCode) -> ExitCode {
         Command::Fence(command) => command.run().into(),
         Command::ConfirmOff(command) => command.run().into(),
         Command::ReplaceSlot(command) => command.run().into(),
-        Command::TakeOver(command) => command.run().into(),
         Command::ExpectPause(command) => command.run().into(),
         Command::GiveUp(command) => command.run().into(),
         Command::Rolling(command) => command.run().into(),

@@ -161,11 +161,6 @@ impl Cx {
         }
     }
 
-    /// Are nodes fenced by their watchdogs, and not by reservations?
-    pub fn uses_watchdog(&self) -> bool {
-        self.settings.fencing.watchdog.is_some()
-    }
-
     // ---- times ------------------------------------------------------------------------------------------------------
 
     pub fn heartbeat_ms(&self) -> u64 {

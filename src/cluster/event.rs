@@ -364,13 +364,13 @@ pub struct Settings {
     pub votes: [u16; crate::base::limits::NODES_MAX],
     /// The quorum disk; `None` if none is configured.
     pub qdisk: Option<QdiskSettings>,
-    /// The data disks with reservations; none with watchdog fencing.
+    /// The data disks.
     pub data_disks: DiskList,
     /// The quorum disk is on the LUN of the first data disk, so that disk's reservation applies to it too.
     pub shares_lun: bool,
     /// Timing.
     pub timing: config::Timing,
-    /// Fencing method and target requirements.
+    /// What is asked of the targets.
     pub fencing: config::Fencing,
     /// The first view needs all nodes. Only without a quorum disk.
     pub wait_for_all: bool,
@@ -437,8 +437,7 @@ impl Settings {
             votes[node.id.index()] = node.votes;
         }
         let mut data_disks = DiskList::first(0);
-        // With watchdog fencing, the core sends no commands to the data disks.
-        for (index, disk) in cluster.disks().filter(|_| cluster.fencing.watchdog.is_none()) {
+        for (index, disk) in cluster.disks() {
             data_disks.0[index] = DiskList::checksum(&disk.device);
         }
         Settings {
@@ -453,7 +452,7 @@ impl Settings {
                 key_check: key_check(&qdisk.signing_key),
             }),
             data_disks,
-            shares_lun: cluster.shares_lun() && cluster.fencing.watchdog.is_none(),
+            shares_lun: cluster.shares_lun(),
             timing: cluster.timing,
             fencing: cluster.fencing,
             wait_for_all: cluster.wait_for_all,
@@ -464,9 +463,6 @@ impl Settings {
     /// Can a running node change from these settings to `next`? Nodes, votes, timing and data disks may differ, but
     /// nothing that is tied to the quorum disk, a reservation key or an earlier promise.
     pub fn may_become(&self, next: &Settings, me: NodeId) -> bool {
-        let watchdog = self.fencing.watchdog.is_some();
-        // A watchdog lease depends on every configured node, so changing these needs a reboot.
-        let same_voters = (self.nodes, self.votes, self.timing) == (next.nodes, next.votes, next.timing);
         next.config_version > self.config_version
             && next.nodes.contains(me)
             && self.cluster == next.cluster
@@ -475,7 +471,6 @@ impl Settings {
             && self.shares_lun == next.shares_lun
             && self.fencing.may_become(next.fencing)
             && self.wait_for_all == next.wait_for_all
-            && (!watchdog || (same_voters && self.qdisk == next.qdisk))
     }
 
     /// Identifies the configuration by all settings that affect decisions, and by its key. Nodes with different stamps
@@ -508,13 +503,7 @@ impl Settings {
             u32::from(*shares_lun),
             u32::from(*wait_for_all),
         ];
-        let fencing = [
-            demand(fencing.abort),
-            demand(fencing.persist),
-            fencing.drain_ms.unwrap_or(0),
-            fencing.watchdog.map_or(0, |watchdog| watchdog.timeout_s),
-            fencing.watchdog.map_or(0, |watchdog| watchdog.margin_ms),
-        ];
+        let fencing = [demand(fencing.abort), demand(fencing.persist), fencing.drain_ms.unwrap_or(0)];
         let mut digest = CRC32C.digest();
         digest.update(&config_version.to_le_bytes());
         digest.update(&nodes.0.to_le_bytes());

@@ -1,7 +1,6 @@
 //! Values that the unit tests of the core share.
 
 use super::cx::Cx;
-use super::event::DiskList;
 use super::state::State;
 use super::state::qdisk::Cycle;
 use crate::base::{ConfigStamp, Incarnation, Incarnations, NodeId, NodeSet, Nonce, Term, View, ViewId};
@@ -32,10 +31,9 @@ pub fn view(counter: u64, members: &[u8]) -> View {
     }
 }
 
-/// Node 1 at 10 s, with fencing by watchdog: a member of the active view 4 with nodes 2 and 3. Its gate is closed.
-pub fn member_with_watchdog() -> (Cx, State) {
-    let Cx { mut settings, boot, .. } = Cx::of_test(3);
-    (settings.fencing.watchdog, settings.data_disks) = (Some(crate::config::defaults::WATCHDOG), DiskList::first(0));
+/// Node 1 at 10 s: a member of the active view 4 with nodes 2 and 3. Its gate is closed.
+pub fn member() -> (Cx, State) {
+    let Cx { settings, boot, .. } = Cx::of_test(3);
     let cx = Cx { incarnation: INCARNATION, ..Cx::new(settings, boot, 10_000) };
     let (mut state, view) = (State::new(&cx), view(4, &[1, 2, 3]));
     state.member.follow(&view);

@@ -54,8 +54,6 @@ pub enum GiveUpRefused {
 /// Why a node that leaves cannot join again without a reboot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum NeedsReboot {
-    /// Watchdogs fence, and the others take a later incarnation for the proof of a reset.
-    Watchdog,
     /// A data disk has failed, so a write that was given up may still be on its way.
     DiskFault,
     /// A REGISTER may still be on its way.

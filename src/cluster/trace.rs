@@ -52,13 +52,6 @@ pub enum Trace {
     Draining(DrainWait),
     /// On every data disk, only the members of this view can write.
     Proven(ViewId),
-    /// The victims are announced on the quorum disk.
-    Announced {
-        /// The victims.
-        victims: NodeSet,
-        /// Time until all their watchdogs must have fired.
-        ms: u64,
-    },
     /// This node's key is on every data disk.
     Registered,
     /// The reservation was missing, and this node has re-established it.

@@ -69,13 +69,6 @@ pub fn is_quorum(settings: &Settings, votes: Votes, first: bool) -> bool {
     }
 }
 
-/// Does this quorum need cold votes even if the votes of its quorum disk are counted? Then it may miss a view that was
-/// committed without the disk.
-pub fn needs_cold_votes_for_view(settings: &Settings, votes: Votes) -> bool {
-    let qdisk = settings.qdisk.filter(|_| votes.qdisk).map_or(0, |qdisk| u32::from(qdisk.votes));
-    votes_of(settings, votes.warm) + qdisk < quorum(settings)
-}
-
 /// Does this quorum lack the quorum disk and depend on cold votes? If so, it may miss a view that evicted a node.
 pub fn needs_cold_votes_for_eviction(settings: &Settings, votes: Votes) -> bool {
     !votes.qdisk && votes_of(settings, votes.warm) < quorum(settings)

@@ -124,16 +124,6 @@ pub fn allowed_or(before: &Cluster, after: &Cluster, me: NodeId, outage: &str) -
             );
         }
     }
-    if before.fencing.watchdog.is_some() {
-        let voter = |node: &Node| (node.id, node.votes);
-        if !before.nodes.iter().map(voter).eq(after.nodes.iter().map(voter)) || before.timing != after.timing {
-            return refuse!(
-                "fencing.method";
-                "with method = \"watchdog\" a running cluster cannot change nodes, votes or timing";
-                "{outage}"
-            );
-        }
-    }
     timing(&before.timing, &after.timing)
 }
 
@@ -147,34 +137,6 @@ impl Fencing {
 /// Checks a change that members make in one step. A node that boots from an older image skips steps, and has no disk
 /// or service in use, so this does not apply to it.
 pub fn step(before: &Cluster, after: &Cluster) -> Result<(), CheckError> {
-    disks(before, after).and_then(|()| renames(before, after))
-}
-
-/// The wait for the evicted owner of a service with `outside` belongs to its name. If one name goes, the new ones
-/// inherit its owner (`planner::pruned`). No other way of resources from one such service to another is followed.
-fn renames(before: &Cluster, after: &Cluster) -> Result<(), CheckError> {
-    fn differing<'a>(one: &'a Cluster, other: &'a Cluster) -> impl Iterator<Item = Service> + 'a {
-        let is_same = |it: &Service| other.services.get(it.id()).is_some_and(|twin| twin.kinds().eq(it.kinds()));
-        one.services.iter().filter(move |service| service.outside && !is_same(service))
-    }
-    let givers = differing(before, after).count();
-    for giver in differing(before, after) {
-        let is_inherited = |taker: &Service| {
-            givers == 1 && after.services.get(giver.id()).is_none() && before.services.get(taker.id()).is_none()
-        };
-        if let Some(taker) = differing(after, before).find(|taker| taker.id() != giver.id() && !is_inherited(taker)) {
-            let (giver, taker) = (giver.name, taker.name);
-            return refuse!(
-                "service";
-                "{taker} may get resources of {giver}, and would not wait for an evicted node that still has them";
-                "change services with `outside` one at a time"
-            );
-        }
-    }
-    Ok(())
-}
-
-fn disks(before: &Cluster, after: &Cluster) -> Result<(), CheckError> {
     let free = (0..DATA_DISKS_MAX).rev().take_while(|it| before.device(*it).is_none()).last();
     let free = free.or((0..DATA_DISKS_MAX).find(|it| before.device(*it).is_none())).map_or(0, |index| index + 1);
     for (at, (index, disk)) in (1..).zip(after.disks()) {
@@ -217,7 +179,7 @@ fn disks(before: &Cluster, after: &Cluster) -> Result<(), CheckError> {
     };
     let is_new = |service: &Service| resources(before, &service.name) != Some(service.resources_digest());
     let adds = after.disks().any(|(index, _)| before.device(index).is_none());
-    match after.services.iter().find(is_new).filter(|_| adds && after.fencing.watchdog.is_none()) {
+    match after.services.iter().find(is_new).filter(|_| adds) {
         Some(Service { name, .. }) => refuse!(
             "data";
             "service {name} would start before the new disk may be used";

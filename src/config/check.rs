@@ -7,10 +7,7 @@ use core::fmt;
 
 use super::device::{self, lun_of, same_lun};
 use super::refusal::{CheckError, Report, bad_name, refuse};
-use super::{
-    Address, Cluster, Fencing, Node, TIMING, Timing, console, heuristic, hook, is_unicast, mount, service, show,
-    watchdog,
-};
+use super::{Address, Cluster, Node, TIMING, Timing, console, heuristic, hook, is_unicast, mount, service, show};
 use crate::base::limits::{DATA_DISKS_MAX, INTERFACE_BYTES_MAX, NODES_MAX};
 use crate::base::mac;
 
@@ -57,9 +54,6 @@ pub(super) fn all(cluster: &Cluster, report: &mut dyn Report) {
     }
     if report.trusts(&"timing") {
         report.note(timing(&cluster.timing));
-    }
-    if report.trusts(&"timing") && report.trusts(&"fencing") {
-        report.note(fencing(&cluster.timing, &cluster.fencing).and_then(|()| watchdog::check(cluster)));
     }
     mount::check(cluster, report);
     service::check(cluster, report);
@@ -463,17 +457,6 @@ fn timing(timing: &Timing) -> Result<(), CheckError> {
     let Err(TimingFault { key, is, limit, limit_ms, effect }) = timing.check() else { return Ok(()) };
     let write = if is == "above" { "less" } else { "more" };
     refuse!("timing.{key}"; "it is {is} {limit} = {limit_ms}, so {effect}"; "write {limit_ms} or {write}")
-}
-
-fn fencing(timing: &Timing, fencing: &Fencing) -> Result<(), CheckError> {
-    if fencing.watchdog.is_some() && timing.max_learned_pause_ms.is_some() {
-        return refuse!(
-            "timing.max_learned_pause_ms";
-            "with method = \"watchdog\" a node that is paused for longer is reset by its watchdog";
-            "remove the line"
-        );
-    }
-    Ok(())
 }
 
 /// A timing value that conflicts with the others.

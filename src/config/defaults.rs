@@ -3,7 +3,6 @@
 
 use core::net::IpAddr;
 
-use super::Watchdog;
 use super::service::Kind;
 
 /// UDP port, the one that cman used.
@@ -14,8 +13,6 @@ pub const NODE_VOTES: u16 = 1;
 pub const CONSOLE_IDLE_S: u32 = 600;
 /// File system of a mount.
 pub const FILE_SYSTEM: &str = "gfs2";
-/// Defaults for watchdog fencing.
-pub const WATCHDOG: Watchdog = Watchdog { timeout_s: 10, margin_ms: 3000 };
 
 /// A default string value. Cannot overflow: every key's capacity exceeds the length of its default.
 #[cfg(feature = "agent")]

@@ -23,7 +23,6 @@ pub mod secrets;
 pub mod service;
 pub mod show;
 pub mod tables;
-pub mod watchdog;
 
 pub use console::Login;
 pub use heuristic::Probe;
@@ -33,7 +32,6 @@ pub use tables::{
     Cluster, Console, DataDisk, FENCING, Fencing, Heuristic, Hook, LOCKS, Locks, Mount, Node, Qdisk, Resource, Service,
     TIMING, Timing,
 };
-pub use watchdog::Watchdog;
 
 use core::net::IpAddr;
 
@@ -163,12 +161,10 @@ impl Cluster {
     }
 
     /// Is the quorum disk on the LUN of the first data disk, judging by their names? Then the reservation also blocks
-    /// writes by unregistered nodes to the quorum disk. False with watchdog fencing, since there is no reservation.
+    /// writes by unregistered nodes to the quorum disk.
     pub fn shares_lun(&self) -> bool {
         match (&self.qdisk, self.data.first()) {
-            (Some(qdisk), Some(data)) if self.fencing.watchdog.is_none() => {
-                device::same_lun(&qdisk.device, &data.device)
-            }
+            (Some(qdisk), Some(data)) => device::same_lun(&qdisk.device, &data.device),
             _ => false,
         }
     }

@@ -27,7 +27,7 @@ use super::hook::{Kind, KindNames, Kinds};
 use super::keys::{Key, Takes};
 use super::program::CommandLine;
 use super::refusal::{CheckError, Report, refuse};
-use super::{Address, Cluster, Demand, Login, Watchdog, Workload, check, program, show};
+use super::{Address, Cluster, Demand, Login, Workload, check, program, show};
 use crate::base::limits::{COMMAND_BYTES_MAX, NODES_MAX};
 use crate::base::{ClusterId, NodeId, mac};
 use advice::Advisor;
@@ -528,31 +528,5 @@ impl Read for Login {
             );
         };
         Ok(Some(Login { password, idle_s: idle_s.unwrap_or(defaults::CONSOLE_IDLE_S) }))
-    }
-}
-
-impl Read for Option<Watchdog> {
-    fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
-        let method = at.part("method");
-        let method = method.text().unwrap_or("reservations");
-        let idle: &[&str] = match method {
-            "watchdog" => &["abort", "persist", "drain_ms"],
-            _ => &["watchdog_timeout_s", "watchdog_margin_ms"],
-        };
-        if let Some(key) = idle.iter().find(|key| at.entries.has(&format!("fencing.{key}"))) {
-            return refuse!(
-                "fencing.{key}";
-                "it has no effect with method = \"{method}\"";
-                "remove it, or choose the other method"
-            );
-        }
-        if method != "watchdog" {
-            return Ok(Some(None));
-        }
-        let default = defaults::WATCHDOG;
-        Ok(Some(Some(Watchdog {
-            timeout_s: at.part("watchdog_timeout_s").number()?.unwrap_or(default.timeout_s),
-            margin_ms: at.part("watchdog_margin_ms").number()?.unwrap_or(default.margin_ms),
-        })))
     }
 }

@@ -12,7 +12,7 @@ use super::hook::Kinds;
 use super::keys::{Key, Setting};
 use super::program::CommandLine;
 use super::service::{Kind, Packed, Required};
-use super::{Address, Cluster, Demand, Login, Timing, Watchdog, Workload};
+use super::{Address, Cluster, Demand, Login, Timing, Workload};
 use crate::base::{ClusterId, DiskSet, NodeId, ServiceSet, mac};
 
 /// Shown in place of a key or a password.
@@ -85,15 +85,10 @@ pub fn toml(cluster: &Cluster, out: &mut dyn Write) -> fmt::Result {
 /// are numbered from 1.
 pub type Give<'a> = dyn FnMut(Table, &'static Key, &dyn Display, Option<u32>) -> fmt::Result + 'a;
 
-/// Calls `give` for each key that has a value and an effect.
+/// Calls `give` for each key that has a value.
 pub(super) fn visit(cluster: &Cluster, give: &mut Give<'_>) -> fmt::Result {
-    let watchdog = cluster.fencing.watchdog.is_some();
-    let mut counting = |table: Table, key: &'static Key, value: &dyn Display, number| {
-        let idle = watchdog && table.name == "fencing" && matches!(key.name, "abort" | "persist" | "drain_ms");
-        if idle { Ok(()) } else { give(table, key, value, number) }
-    };
     let table = Table::single("cluster");
-    cluster.show(&ROOT, &mut Lines { table, position: None, cluster: Some(cluster), give: &mut counting })
+    cluster.show(&ROOT, &mut Lines { table, position: None, cluster: Some(cluster), give })
 }
 
 impl Timing {
@@ -347,15 +342,6 @@ impl Show for Login {
     fn show(&self, key: &'static Key, out: &mut Lines<'_>) -> fmt::Result {
         out.line(key.part("password"), &Text(KEY_SET))?;
         out.number(key.part("idle_s"), self.idle_s)
-    }
-}
-
-impl Show for Option<Watchdog> {
-    fn show(&self, key: &'static Key, out: &mut Lines<'_>) -> fmt::Result {
-        let Some(watchdog) = self else { return out.line(key.part("method"), &Text("reservations")) };
-        out.line(key.part("method"), &Text("watchdog"))?;
-        out.number(key.part("watchdog_timeout_s"), watchdog.timeout_s)?;
-        out.number(key.part("watchdog_margin_ms"), watchdog.margin_ms)
     }
 }
 

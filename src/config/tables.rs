@@ -9,7 +9,7 @@ use super::hook::Kinds;
 use super::keys::{ANY, Key, NEEDED, Setting, Takes, table};
 use super::program::CommandLine;
 use super::service::{Kind, PREFERRED_MAX, Packed, Resources, Services};
-use super::{Address, Demand, Login, Probe, Watchdog, Workload};
+use super::{Address, Demand, Login, Probe, Workload};
 use crate::base::limits::{
     DATA_DISKS_MAX, HEURISTICS_MAX, HOOKS_MAX, LABEL_BYTES_MAX, MOUNTS_MAX, NAME_BYTES_MAX, NETWORKS_MAX, NODES_MAX,
     PATH_BYTES_MAX,
@@ -163,9 +163,6 @@ table! {
         /// The `device` of each `[[data]]` disk that the service uses. It is not checked or restarted while one of
         /// them does not answer. A disk that is missing here is not protected from its late writes.
         disks: Option<DiskSet> = None => "all";
-        /// The service has effects outside the cluster that fencing cannot stop and that must not happen twice. After
-        /// an eviction it waits until the old owner has rebooted, or for `quorate take-over`.
-        outside: bool = false;
         /// Restarts on the same node within `restart_window_ms` before the service moves to another.
         restarts: u16 = 2, 0..=100;
         /// Time for which a restart is counted, and for which the service stays on its node after a disk fault.
@@ -249,8 +246,6 @@ table! {
         /// Wait after a fence for writes of the victim that the target has already accepted: longer than its queue ever
         /// takes.
         drain_ms: Option<u32> = None => "7000 on LIO and on targets without the abort, else none", 1000..=600000;
-        /// Fencing by the victim's own watchdog: no commands are sent to the data disks.
-        watchdog: Option<Watchdog> = None;
     }
 }
 
@@ -364,33 +359,5 @@ impl Setting for Login {
         Key::new("password", Takes::Text, "none", "Output of `quorate config password`, never the password itself."),
         Key::new("idle_s", Takes::Number, "600", "A console logs out after this much idle time; 0: never.")
             .within(0, IDLE_S_MAX),
-    ]);
-}
-
-impl Setting for Option<Watchdog> {
-    const TAKES: Takes = Takes::Parts(&[
-        Key::new(
-            "method",
-            Takes::OneOf(&["reservations", "watchdog"]),
-            "`reservations`",
-            "`watchdog`: the data disks get no command, and an evicted node counts as fenced when its own watchdog \
-             must have fired.",
-        ),
-        Key::new(
-            "watchdog_timeout_s",
-            Takes::Number,
-            "10",
-            "Only with `method = \"watchdog\"`: timeout of the \
-            watchdogs. Three quarters of it must be at least `io_timeout_ms`.",
-        )
-        .within(2, 300),
-        Key::new(
-            "watchdog_margin_ms",
-            Takes::Number,
-            "3000",
-            "Only with `method = \"watchdog\"`: time for the reset \
-            itself, and for clocks that differ by 2 %.",
-        )
-        .within(1000, 600_000),
     ]);
 }

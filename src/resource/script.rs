@@ -140,7 +140,7 @@ impl Resource for Scripted<'_> {
         let (Status::Dead(fault) | Status::Unknown(fault)) = status else { return Ok(Outcome::Done) };
         match (status, fault) {
             _ if self.0.is_missing() => Err(fault),
-            _ if cx.memory().active && !is_left_to_mount(cx) => Err(fault),
+            _ if cx.memory().active && !mount::is_earlier_missing(cx) => Err(fault),
             (Status::Dead(_), _) => Ok(Outcome::Done),
             // The program or its configuration may be on a file system that only the owner has mounted.
             (_, Fault::NotInstalled | Fault::Misconfigured | Fault::Exit(..128)) if cx.task.dependent => {
@@ -173,7 +173,7 @@ impl Resource for Scripted<'_> {
             }
             Ok(()) => cx.remember_contained(has_processes(cx)?),
             // From 128 on, it was killed by a signal.
-            Err(Fault::Exit(code)) if code >= 128 || cx.task.outside => {}
+            Err(Fault::Exit(code)) if code >= 128 => {}
             // The script says that it has started nothing. The stop still has to empty the cgroup.
             Err(_) => cx.remember(|memory| memory.active = was_active),
         }
@@ -211,7 +211,7 @@ impl Resource for Scripted<'_> {
         let Memory { active, started, .. } = cx.memory();
         // Rule S9: any user can run a process that `status` takes for the daemon. A stray does no harm beside an owner,
         // so one that has outlived a successful `stop` bars no fail-over either.
-        let is_harmless = active && !started && stopped.is_ok() && !cx.task.exclusive && !cx.task.outside;
+        let is_harmless = active && !started && stopped.is_ok() && !cx.task.exclusive;
         let end_ms = if is_harmless { cx.elapsed_ms() + STRAY_GRACE_MS } else { u64::MAX };
         let may_be_ending = || (stopped.is_ok() || signalled) && cx.elapsed_ms() < end_ms;
         while status == Status::Running && may_be_ending() && cx.may_retry_until(WAIT_PERCENT) {
@@ -234,7 +234,9 @@ impl Resource for Scripted<'_> {
             Status::Unknown(fault @ (Fault::NotInstalled | Fault::Misconfigured)) => (!active, fault),
             Status::Unknown(fault) => (!active && stopped.is_ok(), fault),
         };
-        if is_proven || is_left_to_mount(cx) {
+        // A script whose file system is missing cannot tell its status. The stop of that mount still proves that
+        // nothing uses the disk. It proves nothing about a daemon that writes elsewhere.
+        if is_proven || mount::is_earlier_missing(cx) {
             return Ok(());
         }
         let why = format_args!("the script gives no proof of the stop; repair it, and the next attempt will succeed");
@@ -245,10 +247,4 @@ impl Resource for Scripted<'_> {
 /// True if processes that `start` has created are alive.
 fn has_processes(cx: &Context<'_>) -> Result<bool, Fault> {
     Cgroup::of_resource(cx).map_or(Ok(false), |cgroup| cgroup.is_populated(cx))
-}
-
-/// True if a script that cannot tell its status counts as stopped, because its file system is missing. The stop of that
-/// mount still proves that nothing uses the disk. It proves nothing about a daemon that writes elsewhere.
-fn is_left_to_mount(cx: &Context<'_>) -> bool {
-    !(cx.memory().active && cx.task.outside) && mount::is_earlier_missing(cx)
 }

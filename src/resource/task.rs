@@ -49,8 +49,6 @@ pub struct Task {
     pub exclusive: bool,
     /// See `Supervised::is_forgotten`.
     pub is_forgotten: bool,
-    /// See `Service::outside`.
-    pub outside: bool,
     /// Time between two checks.
     pub check_ms: u32,
     /// The time until the agent kills the process. Neither pauses of the machine nor `DiskWork` count.

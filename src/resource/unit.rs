@@ -236,8 +236,8 @@ impl Resource for Unit<'_> {
         // systemctl also succeeds if a condition of the unit is not met.
         let started = self.systemctl("start", "--job-mode=replace", cx).and_then(|_| self.check(cx));
         if started.is_err() {
-            // Without `outside`, the stop of the service's mounts proves that nothing of it writes.
-            cx.remember(|memory| memory.active = was_active || cx.task.outside);
+            // The stop of the service's mounts proves that nothing of it writes.
+            cx.remember(|memory| memory.active = was_active);
             // The daemon's own words are in the journal.
             let unit = format!("_SYSTEMD_UNIT={}", self.0);
             let _ = cx.run(cx.command("journalctl", &["--quiet", "--boot", "--lines=4", "--output=cat", &unit]));

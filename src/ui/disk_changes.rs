@@ -32,7 +32,6 @@ pub fn reboot_reason(core: Option<NeedsReboot>, disks: &[DiskInfo]) -> Option<&'
     // Such a path may have a REGISTER without a result.
     let lacks_path = disks.iter().any(|disk| disk.paths.in_use < disk.paths.known);
     Some(match core {
-        Some(NeedsReboot::Watchdog) => "the cluster fences by watchdogs",
         Some(NeedsReboot::DiskFault) => "a data disk has failed since it joined, and a write may still be on its way",
         Some(NeedsReboot::Register) => "a registration on a data disk has no result",
         None => return lacks_path.then_some("a data disk has paths that are not in use"),

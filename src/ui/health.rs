@@ -74,10 +74,9 @@ pub fn reasons(snapshot: &Snapshot<'_>, emit: Emit<'_>) -> fmt::Result {
 
 /// The longest time for which an ordinary fence blocks the others.
 fn fence_ms(snapshot: &Snapshot<'_>) -> u64 {
-    let (timing, watchdog) = (&snapshot.agent.cluster.timing, snapshot.agent.cluster.fencing.watchdog);
+    let timing = &snapshot.agent.cluster.timing;
     let drain_ms = snapshot.active_disks().map(|disk| disk.drain_ms).max().unwrap_or(0);
-    let lease_ms = watchdog.map_or(0, |watchdog| watchdog.lease_ms(timing));
-    timing.suspect_ms() + u64::from(timing.fence_timeout_ms) + u64::from(drain_ms) + lease_ms
+    timing.suspect_ms() + u64::from(timing.fence_timeout_ms) + u64::from(drain_ms)
 }
 
 /// The reasons why this node cannot use the shared storage.

@@ -13,7 +13,6 @@ use crate::base::{NodeId, NodeSet};
 use crate::cluster::requests::{GiveUpRefused, RequestRefused};
 use crate::cluster::services::ServiceRefused;
 use crate::cluster::status::NodeStatus;
-use crate::cluster::status::Stage;
 
 /// Why this agent refuses the request; `None` if it carries it out.
 pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
@@ -38,7 +37,6 @@ pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
             None => Some(Refusal::NoNode),
             // The core would take the confirmation for the slot.
             Some(id) if snapshot.lost_slots().contains(id) => Some(Refusal::SlotIsLost),
-            Some(id) if only_services_wait(id, snapshot) => Some(Refusal::OnlyServicesWait),
             Some(id) => row(id)?.ack_refused.map(|why| match why {
                 RequestRefused::NotCoordinator(Some(other)) => Refusal::AskAt(snapshot.short_name(other)),
                 why => Refusal::Core(why),
@@ -48,10 +46,6 @@ pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
             None => Some(Refusal::NoNode),
             Some(id) if snapshot.lost_slots().contains(id) => row(id)?.ack_refused.map(Refusal::Core),
             Some(_) => Some(Refusal::SlotIsNotLost),
-        },
-        Request::TakeOver(name) => match snapshot.find(&name) {
-            None => Some(Refusal::NoNode),
-            Some(id) => (!only_services_wait(id, snapshot)).then_some(Refusal::NoServiceWaits),
         },
         Request::GiveUp(name) => match find_disk(snapshot.agent.cluster, name.as_str()) {
             None => Some(Refusal::NoDisk),
@@ -82,7 +76,6 @@ pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
         Request::LeaveNow | Request::Reboot | Request::Poweroff => {
             core(status.node).filter(|why| matches!(why, RequestRefused::Pending(_))).map(Refusal::Core)
         }
-        Request::ExpectPause(_) if snapshot.agent.cluster.fencing.watchdog.is_some() => Some(Refusal::WatchdogFences),
         Request::ExpectPause(_) | Request::Apply(_) | Request::Dismiss => None,
         Request::Service(command) => requests::check(&command, snapshot).err().map(Refusal::Service),
     }
@@ -91,11 +84,6 @@ pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
 /// Whether the cluster has no other node, or no other member.
 fn is_alone(snapshot: &Snapshot<'_>) -> bool {
     snapshot.agent.cluster.nodes.len() == 1 || snapshot.members() == NodeSet::of(snapshot.status.node)
-}
-
-/// Whether services wait for this node's machine, and the view does not. If it does, `confirm-off` ends both waits.
-fn only_services_wait(node: NodeId, snapshot: &Snapshot<'_>) -> bool {
-    snapshot.status.stage == Stage::Active && (snapshot.agent.services.may_request)(requests::take_over(node)).is_ok()
 }
 
 /// The consequences of a request, shown before the operator confirms it.
@@ -117,12 +105,6 @@ impl Display for Consequences<'_> {
                 node(name)
             ),
             Request::Service(command) => requests::consequences(command, snapshot, f),
-            Request::TakeOver(name) => write!(
-                f,
-                "DANGER: if {} is still running, its services do their work twice. Make sure that it is off before \
-                 you type yes.",
-                node(name)
-            ),
             Request::ConfirmOff(name) => write!(
                 f,
                 "DANGER: the cluster stops waiting for {} and continues as if that machine were off. If it is still \
@@ -157,10 +139,10 @@ impl Display for Consequences<'_> {
                     _ => "",
                 };
                 let needs_reboot = reboot_reason(snapshot.status.needs_reboot, snapshot.agent.disks).is_some();
-                let later = match snapshot.agent.cluster.fencing.watchdog {
-                    Some(_) => "Then ITS WATCHDOG RESETS THE MACHINE, because the cluster fences by watchdogs.",
-                    None if needs_reboot || snapshot.agent.is_init => "It joins again when the machine is rebooted.",
-                    None => "It joins again with `systemctl restart quorate`, or a reboot.",
+                let later = if needs_reboot || snapshot.agent.is_init {
+                    "It joins again when the machine is rebooted."
+                } else {
+                    "It joins again with `systemctl restart quorate`, or a reboot."
                 };
                 write!(
                     f,
@@ -181,9 +163,6 @@ impl Display for Consequences<'_> {
             Request::Leave | Request::LeaveNow | Request::Reboot | Request::Poweroff => {
                 requests::evacuation(snapshot.status.node, "will be stopped and STAY DOWN: it is frozen", snapshot, f)
             }
-            Request::ConfirmOff(name) | Request::TakeOver(name) => rows(snapshot)
-                .filter(|row| row.awaited() == Some(node(name).1))
-                .try_for_each(|row| write!(f, "\nService {} stops waiting for that node.", row.name())),
             _ => Ok(()),
         }
     }
@@ -229,8 +208,6 @@ pub enum Refusal {
     Emulated,
     /// The operating system shuts this machine down, not the agent.
     NotInit,
-    /// A pause cannot be tolerated, because watchdogs fence.
-    WatchdogFences,
     /// The configuration has no such node.
     NoNode,
     /// The configuration has no such data disk.
@@ -239,12 +216,8 @@ pub enum Refusal {
     Disk(GiveUpRefused),
     /// `confirm-off` for a node whose slot on the quorum disk is damaged.
     SlotIsLost,
-    /// `confirm-off` for a node that is proven fenced, but that services wait for.
-    OnlyServicesWait,
     /// `replace-slot` for a slot that needs no operator.
     SlotIsNotLost,
-    /// `take-over` for a node that no service waits for, or that is not fenced yet.
-    NoServiceWaits,
     /// The core's reason.
     Core(RequestRefused),
     /// The core's reason why this node cannot leave.
@@ -266,10 +239,6 @@ impl Display for Refusal {
             Refusal::Emulated => {
                 f.write_str("this agent is emulated and has no machine to reset. Stop its process instead.")
             }
-            Refusal::WatchdogFences => f.write_str(
-                "this cluster fences by watchdogs, and a pause may outlast them. \
-                Use `leave` before it.",
-            ),
             Refusal::NotInit => f.write_str(
                 "the operating system shuts this machine down: use `systemctl reboot` or `systemctl poweroff` in a \
                  shell. `reboot now` on this console resets it, as by a power cut.",
@@ -282,17 +251,9 @@ impl Display for Refusal {
                 "that node's slot on the quorum disk is damaged; see `replace-slot` \
                 first.",
             ),
-            Refusal::OnlyServicesWait => f.write_str(
-                "that node is fenced, and only its services wait for it; see \
-                `take-over`.",
-            ),
             Refusal::SlotIsNotLost => f.write_str(
                 "that node's slot is intact, or the cluster repairs it by itself; \
                 see `qdisk`.",
-            ),
-            Refusal::NoServiceWaits => f.write_str(
-                "no service waits for that node, or it is not fenced yet; see \
-                `services` and `status`.",
             ),
             Refusal::Alone => f.write_str(
                 "no other node is a member, so the cluster ends when this one leaves. `leave now` leaves anyway.",

@@ -48,7 +48,6 @@ pub const fn verb_name(verb: Verb) -> &'static str {
         Verb::Thaw => "thaw",
         Verb::Drain => "drain",
         Verb::Undrain => "undrain",
-        Verb::Ack => "take-over",
         Verb::Reset => "reset",
         Verb::Conflict => "conflict",
         Verb::ResetAfterFault => "reset-after-fault",
@@ -156,8 +155,6 @@ pub enum Request {
     ConfirmOff(NodeName),
     /// Replace this node's damaged slot on the quorum disk by an empty one.
     ReplaceSlot(NodeName),
-    /// Let other nodes run the services that wait for this node's machine.
-    TakeOver(NodeName),
     /// Give up this data disk, which is dead.
     GiveUp(DiskName),
     /// Let this node join at once although it failed repeatedly.
@@ -199,7 +196,6 @@ impl Request {
             ("fence", Some(node), None) => NodeName::of(node).map(Request::Fence),
             ("confirm-off", Some(node), None) => NodeName::of(node).map(Request::ConfirmOff),
             ("replace-slot", Some(node), None) => NodeName::of(node).map(Request::ReplaceSlot),
-            ("take-over", Some(node), None) => NodeName::of(node).map(Request::TakeOver),
             ("give-up", Some(disk), None) => DiskName::of(disk).map(Request::GiveUp),
             ("admit", Some(node), None) => NodeName::of(node).map(Request::Admit),
             ("dismiss", None, None) => Some(Request::Dismiss),
@@ -227,7 +223,7 @@ impl Request {
             Request::ExpectPause(_) => "Announced to the other nodes; `status` shows the time that is left.",
             Request::Leave | Request::LeaveNow => "This node is leaving; `status` shows the progress.",
             Request::Apply(_) => "Reading the file. The result is shown on the consoles and by `config status`.",
-            Request::Service(_) | Request::TakeOver(_) => "Accepted. `services` shows the result.",
+            Request::Service(_) => "Accepted. `services` shows the result.",
             Request::Reboot | Request::Poweroff => "Shutting down; `status` shows the progress.",
             Request::Reset => "Resetting this machine.",
         }
@@ -241,7 +237,6 @@ impl Display for Request {
             Request::Fence(name) => write!(f, "fence {}", name.as_str()),
             Request::ConfirmOff(name) => write!(f, "confirm-off {}", name.as_str()),
             Request::ReplaceSlot(name) => write!(f, "replace-slot {}", name.as_str()),
-            Request::TakeOver(name) => write!(f, "take-over {}", name.as_str()),
             Request::GiveUp(name) => write!(f, "give-up {}", name.as_str()),
             Request::Admit(name) => write!(f, "admit {}", name.as_str()),
             Request::Dismiss => f.write_str("dismiss"),
@@ -259,11 +254,10 @@ impl Display for Request {
 
 /// A line for each request, for tests.
 #[cfg(test)]
-pub(super) const LINES: [&str; 19] = [
+pub(super) const LINES: [&str; 18] = [
     "fence my-vm3",
     "confirm-off 3",
     "replace-slot 3",
-    "take-over 3",
     "give-up 2",
     "admit 3",
     "dismiss",

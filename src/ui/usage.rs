@@ -56,7 +56,7 @@ const fn topic(topic: Topic) -> Usage {
 const NODE: &str = "NODE, by its name or its number in `nodes`";
 
 /// All commands, in the order of `help`.
-pub static WORDS: [Usage; 39] = [
+pub static WORDS: [Usage; 38] = [
     topic(Topic::Status),
     topic(Topic::Nodes),
     topic(Topic::Services),
@@ -121,7 +121,6 @@ pub static WORDS: [Usage; 39] = [
     row(Kind::Change, "fence", NODE, "evict and fence a member: `fence NODE`; asks first", &[]),
     row(Kind::Change, "confirm-off", NODE, "DANGER: state that a node which cannot be fenced is off", &[]),
     row(Kind::Change, "replace-slot", NODE, "DANGER: give up a node's damaged slot on the quorum disk", &[]),
-    row(Kind::Change, "take-over", NODE, "DANGER: run the services that wait for a node elsewhere", &[]),
     row(Kind::Change, "give-up", "DISK, by its device or id", "DANGER: go on without a data disk that is dead", &[]),
     row(Kind::Change, "admit", NODE, "admit a node that failed repeatedly: `admit NODE`", &[]),
     row(Kind::Change, "dismiss", "", "end this node's alarms about past faults", &[]),

@@ -23,7 +23,6 @@ struct Mutant {
     redundant: Option<String>,
     covered_by: String,
     also: Vec<String>,
-    watchdog: bool,
     applies: bool,
     random_policy: bool,
     edits: Vec<Edit>,
@@ -108,10 +107,9 @@ fn parse(table: &str) -> Vec<Mutant> {
         }
         if word == "worlds" {
             match value {
-                "watchdog" => mutant.watchdog = true,
                 "applies" => mutant.applies = true,
                 "random-policy" => mutant.random_policy = true,
-                _ => fail("`worlds` must be `watchdog`, `applies` or `random-policy`"),
+                _ => fail("`worlds` must be `applies` or `random-policy`"),
             }
             continue;
         }
@@ -266,7 +264,7 @@ fn render(source: &str, from: usize, end: usize, edits: &[Placed]) -> String {
 
 fn list(mutants: &[Mutant]) -> String {
     let mut text = "/// Every entry of table.txt, in its order.\npub const ALL: &[Mutant] = &[\n".to_string();
-    for Mutant { name, rule, says, redundant, covered_by, also, watchdog, applies, random_policy, edits } in mutants {
+    for Mutant { name, rule, says, redundant, covered_by, also, applies, random_policy, edits } in mutants {
         assert!(
             !edits.is_empty() && !rule.is_empty() && !says.is_empty(),
             "table.txt: `{name}` lacks `rule`, `says` or `find`"
@@ -280,7 +278,7 @@ fn list(mutants: &[Mutant]) -> String {
         writeln!(
             text,
             "Mutant {{ name: {name:?}, rule: {rule:?}, says: {says:?}, redundant: {redundant:?}, also: &{also:?}, \
-             watchdog: {watchdog}, applies: {applies}, random_policy: {random_policy} }},"
+             applies: {applies}, random_policy: {random_policy} }},"
         )
         .expect("strings take everything");
     }

@@ -25,8 +25,6 @@ pub mod mutant {
         pub redundant: Option<&'static str>,
         /// Checkers that may kill the mutant although they do not verify safety.
         pub also: &'static [&'static str],
-        /// Runs in clusters with watchdog fencing.
-        pub watchdog: bool,
         /// Runs in clusters whose configuration changes.
         pub applies: bool,
         /// Runs with a random policy: the real one never needs the rule.

@@ -66,13 +66,6 @@ pub struct Watchdog {
     pub action: Option<String>,
 }
 
-impl Watchdog {
-    /// Whether the watchdog is a timer of the kernel itself.
-    pub fn is_softdog(&self) -> bool {
-        self.module == "softdog"
-    }
-}
-
 /// The network interface.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -77,7 +77,7 @@ mod tests {
     #[test]
     fn all_configurations_can_be_encoded_and_decoded() {
         let few = ["five-node", "embedded", "two-node", "three-node-no-qdisk", "weighted"];
-        for name in few.into_iter().chain(["sixteen-node", "two-data-disks", "same-lun", "watchdog", "gfs2"]) {
+        for name in few.into_iter().chain(["sixteen-node", "two-data-disks", "same-lun", "gfs2"]) {
             let cluster = Source::read(name).unwrap().cluster().unwrap();
             assert_eq!(blob::decode(&blob(&cluster).unwrap()).unwrap(), cluster);
             secret_key(&cluster).unwrap();

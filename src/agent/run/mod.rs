@@ -161,12 +161,6 @@ pub struct Agent {
     console_pending: bool,
 }
 
-/// May a reset write to pstore first? With fencing by watchdog, other nodes rely on the time of a reset, so no firmware
-/// may delay it.
-fn saves_last_words(cluster: &Cluster, incarnation: Incarnation) -> bool {
-    incarnation != Incarnation::NONE && cluster.fencing.watchdog.is_none()
-}
-
 impl Agent {
     /// Binds the sockets, starts the threads, and allocates all memory that the agent will ever need.
     pub fn start(setup: Setup, mut consoles: Consoles) -> io::Result<Agent> {
@@ -290,7 +284,7 @@ impl Agent {
             let ended_us = clock::boottime_us();
             let (turn_us, now_ms) = (ended_us.saturating_sub(begun_us), ended_us / 1000);
             self.pace.turns.record(turn_us);
-            watchdog::feed(now_ms, turn_us, |at_ms| self.node.may_feed_watchdog(at_ms));
+            watchdog::feed(now_ms, turn_us);
             let wake_ms = self.wake_ms(now_ms);
             if !self.has_work(&mut Context::from_waker(&waker)) {
                 let time = Duration::from_micros((wake_ms * 1000).saturating_sub(ended_us));
@@ -407,7 +401,7 @@ impl Agent {
         self.follow_disks();
         self.resources.follow(self.node.supervised(), &self.cluster);
         self.machine.incarnation = self.node.announced_incarnation();
-        if saves_last_words(&self.cluster, self.machine.incarnation) {
+        if self.machine.incarnation != Incarnation::NONE {
             reset::keep_last_words(PrKey::new(self.cluster.id, self.node.id(), self.machine.incarnation));
         }
         self.event_log.take_over(&self.log, self.node.departures(), step_ms);

@@ -11,7 +11,6 @@ use crate::cluster::event::Event;
 use crate::drv::os::{process, reset};
 use crate::ui::disk_changes::{find_disk, reboot_reason};
 use crate::ui::request::{Request, ServiceCommand};
-use crate::ui::services::requests;
 
 /// How long the process waits for hooks after the node has left.
 const HOOKS_MS_MAX: u64 = 10_000;
@@ -100,11 +99,7 @@ impl Agent {
 
     /// Completes leaving. The process then only waits for hooks; PID 1 continues to answer requests.
     pub(super) fn end(&mut self, now_ms: u64, end: End) {
-        if end.disarms(&self.cluster) {
-            reset::disarm_watchdog();
-        } else {
-            log::warn!("the watchdog will reset this machine, because the other nodes rely on it for fencing");
-        }
+        reset::disarm_watchdog();
         let obstacle = self.mark_end(end);
         // Without the file, `quorate check` takes the missing agent for a fault.
         let _ = std::fs::write(&self.left_file, "");
@@ -128,14 +123,8 @@ impl Agent {
         self.serve(now_ms);
         self.request_pending = false;
         match request {
-            // Services may wait for that machine as well. The core ignores the second event if none does.
-            Request::ConfirmOff(_) => node.into_iter().for_each(|node| {
-                self.step(Event::ConfirmOff(node));
-                self.step(Event::ServiceRequest(requests::take_over(node)));
-            }),
-            Request::ReplaceSlot(_) => node.into_iter().for_each(|node| self.step(Event::ConfirmOff(node))),
-            Request::TakeOver(_) => {
-                node.into_iter().for_each(|node| self.step(Event::ServiceRequest(requests::take_over(node))));
+            Request::ConfirmOff(_) | Request::ReplaceSlot(_) => {
+                node.into_iter().for_each(|node| self.step(Event::ConfirmOff(node)));
             }
             Request::Service(ServiceCommand { verb, service, force, .. }) => {
                 let service = service.map_or(ServiceId::NONE, |name| ServiceId::of(name.as_str()));

@@ -150,7 +150,6 @@ impl Agent {
                     Request::Fence(name)
                     | Request::ConfirmOff(name)
                     | Request::ReplaceSlot(name)
-                    | Request::TakeOver(name)
                     | Request::Admit(name) => snapshot.find(&name),
                     Request::Service(command) => requests::resolve(&command, snapshot).and_then(|request| request.node),
                     Request::Leave

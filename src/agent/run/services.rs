@@ -3,7 +3,6 @@
 use super::Agent;
 use crate::agent::host::system::Host;
 use crate::agent::workload::leaving::Leaving;
-use crate::base::DiskSet;
 use crate::cluster::event::{Event, System};
 use crate::drv::os::clock;
 
@@ -34,8 +33,7 @@ impl Agent {
             self.step(Event::System(system));
         }
         let shutting_down = matches!(self.host, Host::Down(_));
-        // Watchdogs fence on every disk at once.
-        let active = if self.cluster.fencing.watchdog.is_some() { DiskSet::ALL } else { self.machine.disks.active() };
+        let active = self.machine.disks.active();
         self.resources.turn(clock::boottime_ms(), self.node.service_lease_ms(), shutting_down, &self.cluster, active);
     }
 }

@@ -92,12 +92,3 @@ fn a_node_does_not_leave_while_its_workload_runs() {
     agent.leave_further(2);
     assert_eq!((agent.leaving, agent.shutdown), (Leaving::Gone, Some(Request::Poweroff)));
 }
-
-#[test]
-fn no_firmware_is_called_before_a_reset_that_fences() {
-    let plan = Loopback { name: "a", id: 1, nodes: 2, first_port: 9000, key: [7; 32], data: "d", qdisk: Some("q") };
-    let mut cluster = plan.cluster().unwrap();
-    assert!(saves_last_words(&cluster, Incarnation(1)));
-    cluster.fencing.watchdog = Some(crate::config::defaults::WATCHDOG);
-    assert!(!saves_last_words(&cluster, Incarnation(1)));
-}

@@ -196,7 +196,6 @@ impl Resources {
                 trust_stop: resource.trust_stop,
                 exclusive: resource.exclusive.unwrap_or_else(|| defaults::exclusive(&resource.kind)),
                 is_forgotten: runner.is_forgotten,
-                outside: service.outside,
                 check_ms: resource.check_ms,
                 limit_ms: job.deadline.left_ms(),
                 lease_ms,

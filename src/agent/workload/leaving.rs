@@ -6,7 +6,6 @@
 
 use std::fmt;
 
-use crate::config::Cluster;
 use crate::ui::snapshot;
 
 /// Time limit for stopping the workload. If it is exceeded, the node stays in the cluster.
@@ -57,15 +56,6 @@ pub enum End {
     Unasked,
     /// The other members did not agree in time.
     Unanswered,
-}
-
-impl End {
-    /// True if the watchdog may be disarmed. With watchdog fencing it must stay armed. The other nodes consider this
-    /// node harmless once its watchdog must have fired, and no reservation would block a file system that an admin has
-    /// mounted without the agent.
-    pub fn disarms(self, cluster: &Cluster) -> bool {
-        cluster.fencing.watchdog.is_none()
-    }
 }
 
 impl fmt::Display for End {
@@ -141,20 +131,6 @@ mod tests {
             (leaving.turn(5_000, true, true, 10_000), leaving.info()),
             (Next::Wait, Some(snapshot::Leaving::Gone))
         );
-    }
-
-    #[test]
-    fn where_watchdogs_fence_the_watchdog_stays_armed() {
-        use crate::config::build::Loopback;
-        use crate::config::defaults::WATCHDOG;
-        let plan = Loopback { name: "a", id: 1, nodes: 2, first_port: 1, key: [7; 32], data: "d", qdisk: Some("q") };
-        let mut cluster = plan.cluster().unwrap();
-        for end in [End::Left, End::Unasked, End::Unanswered] {
-            cluster.fencing.watchdog = None;
-            assert!(end.disarms(&cluster));
-            cluster.fencing.watchdog = Some(WATCHDOG);
-            assert!(!end.disarms(&cluster));
-        }
     }
 
     #[test]

@@ -73,21 +73,13 @@ fn effect(old: &Service, new: &Service, index: usize, next: &Cluster, present: &
 }
 
 /// Rule S8: a sentence for each running service that the change would stop, and that is known not to start again.
-/// There is also one for each service that would give up resources while it waits for an evicted owner.
 pub fn losses(running: &Cluster, next: &Cluster, present: &Services, nodes: &Nodes) -> Vec<String> {
     let loss = |new: Service| {
         let (old, owner) = (running.services.get(new.id())?, owner_of(&new, present)?);
         let why = obstacle(&old, &new, present, nodes)?;
         Some(format!("Service {} would be stopped on {owner}, and could not start again: {why}.", new.name))
     };
-    let forgotten_wait = |old: Service| {
-        let node = present.named(&old.name)?.awaited.as_ref()?;
-        let keeps_all = next.services.get(old.id()).is_some_and(|new| new.kinds().eq(old.kinds()));
-        let name = &old.name;
-        (!keeps_all)
-            .then(|| format!("Service {name} may still run on {node}. Reset that node, or see `quorate take-over`."))
-    };
-    next.services.iter().filter_map(loss).chain(running.services.iter().filter_map(forgotten_wait)).collect()
+    next.services.iter().filter_map(loss).collect()
 }
 
 fn obstacle(old: &Service, new: &Service, present: &Services, nodes: &Nodes) -> Option<String> {

@@ -72,7 +72,7 @@ about_node!(
     "confirm-off",
     Request::ConfirmOff,
     "DANGER: state that a node which cannot be fenced is off. If it is not, both sides write and the file system is \
-     destroyed. Services stop waiting for it too. Exit code 1: refused."
+     destroyed. Exit code 1: refused."
 );
 about_node!(
     ReplaceSlotCommand,
@@ -80,13 +80,6 @@ about_node!(
     Request::ReplaceSlot,
     "DANGER: give up a node's damaged slot on the quorum disk. Do this only when `status` asks for it and all missing \
      nodes are off; otherwise two clusters may form. Exit code 1: refused."
-);
-about_node!(
-    TakeOverCommand,
-    "take-over",
-    Request::TakeOver,
-    "DANGER: run the services that wait for a node elsewhere. If its machine is not off, they do their work twice. \
-     Exit code 1: refused."
 );
 about_node!(
     AdmitCommand,
@@ -161,9 +154,6 @@ pub struct LeaveCommand {
     /// leave even if the others lose quorum, or cannot be asked
     #[argh(switch)]
     pub now: bool,
-    /// refuse if the cluster fences by watchdog, which resets a machine that has left
-    #[argh(switch)]
-    pub no_reset: bool,
     /// refuse unless a new agent can join without a reboot, so also while a data disk is in use
     #[argh(switch)]
     pub to_restart: bool,
@@ -233,9 +223,6 @@ impl FenceCommand {
 }
 
 impl LeaveCommand {
-    const WOULD_RESET: &str = "the watchdog resets a machine that has left. To run it without an agent, remove \
-        /etc/quorate/config, make the initramfs again, and reboot";
-
     /// Sends the request and waits for the result.
     pub fn run(&self) -> Exit {
         self.run_as("quorate leave")
@@ -247,11 +234,7 @@ impl LeaveCommand {
     }
 
     fn leave(&self, agent: Client<'_>, tool: &str) -> Result<Exit, Failure> {
-        let status = (self.no_reset || self.to_restart).then(|| agent.report::<Status>()).transpose()?;
-        if self.no_reset && status.as_ref().is_some_and(|status| status.fences_by_watchdog) {
-            return Err((Exit::No, Self::WOULD_RESET.into()));
-        }
-        let restarting = status.filter(|_| self.to_restart);
+        let restarting = self.to_restart.then(|| agent.report::<Status>()).transpose()?;
         let _claims = restarting.as_ref().map(|status| prepare_restart(agent, status)).transpose()?;
         // Nobody loses quorum with a node that is alone, or not a member.
         let is_alone = restarting.is_some_and(|status| status.nodes <= 1 || status.stage == "joining");

@@ -191,7 +191,6 @@ fn leave(socket: Option<&str>, options: &Options<'_>) -> ExitCode {
             yes: true,
             dry_run: false,
             now,
-            no_reset: false,
             timeout: timeout_s,
             socket: socket.map(str::to_owned),
         }

@@ -256,7 +256,7 @@ impl Planner<'_> {
 
     /// The test writes to the disk, so it is made only on a blank one.
     fn check_disk(&self, plan: &mut Plan) {
-        let ([own, other, ..], None) = (self.machines, self.cluster.fencing.watchdog) else { return };
+        let [own, other, ..] = self.machines else { return };
         let unit = lun_of(&self.cluster.data[0].device).0;
         let (path, is_blank) = (own.path(unit), own.volume(unit).is_some_and(|volume| volume.is_blank()));
         let command = format!("quorate check-disk {path} --with {}", other.host);

@@ -91,11 +91,6 @@ pub(super) fn check(machines: &[Survey], cluster: &Cluster, plan: &mut Plan) {
             plan.problem(!machine.has("member"), text);
         }
     }
-    let is_taken =
-        |machine: &Survey| leaves_watchdog(machine) || (machine.has("watchdog-open") && !machine.has("agent"));
-    if let Some(names) = names(machines, &is_taken).filter(|_| cluster.fencing.watchdog.is_some()) {
-        plan.refuse(format!("Other software has the watchdog of {names}. Remove it, or fence by reservations."));
-    }
     if let Some(names) = names(machines, &|machine| leaves_watchdog(machine) && !machine.has("setting no-watchdog")) {
         plan.warn(format!(
             "corosync runs on {names}, so the watchdog is left to its product. If nothing needs it, remove it first."

@@ -8,8 +8,8 @@ use crate::base::{Incarnation, NodeId, NodeSet, Nonce, Phase, View, ViewId};
 use crate::cluster::event::SelfFence;
 use crate::cluster::policy::election;
 use crate::cluster::rules::proof::{Commands, Proof};
-use crate::cluster::rules::{exclusion, gate, lease, paxos, proof, quorum, register};
-use crate::cluster::state::proposer::{Activation, Announcement, Check, CheckFor};
+use crate::cluster::rules::{exclusion, gate, paxos, proof, quorum, register};
+use crate::cluster::state::proposer::{Activation, Check, CheckFor};
 use crate::cluster::step::Step;
 use crate::cluster::trace::Trace;
 use crate::wire::{EvictionRequest, Message};
@@ -63,7 +63,6 @@ impl Node {
         if keys != Proof::Done {
             return keys;
         }
-        self.announce_victims(view, step);
         if proof::late_writers(&self.cx, &self.state, view).is_some() {
             return Proof::Wait;
         }
@@ -71,24 +70,6 @@ impl Node {
             step.trace(Trace::Proven(view.id));
         }
         Proof::Done
-    }
-
-    /// With fencing by watchdog: announces the view on the quorum disk, if it has victims that may be running.
-    fn announce_victims(&mut self, view: &View, step: &mut Step<'_>) {
-        let Node { cx, state, .. } = self;
-        let victims = lease::victims_running(cx, state, view);
-        let next = match state.proposer.activation().filter(|_| !victims.is_empty()).map(Activation::announcement) {
-            Some(Announcement::Idle) => Announcement::Written { version: step.slot_changed() },
-            Some(Announcement::Written { version }) if state.qdisk.confirms_view(version, view) => {
-                Announcement::Made { at_ms: cx.now_ms }
-            }
-            _ => return,
-        };
-        state.proposer.announce(next);
-        step.progressed = true;
-        if let Some(ms) = lease::watchdogs_fire_in_ms(cx, state, view) {
-            step.trace(Trace::Announced { victims, ms });
-        }
     }
 
     /// Activates a view whose victims are proven fenced, once its members have acknowledged it.
@@ -248,8 +229,7 @@ impl Node {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Term;
-    use crate::cluster::fixture::{DISK, cycle, id, view};
+    use crate::cluster::fixture::id;
     use crate::cluster::state::proposer::Proposer;
 
     #[test]
@@ -262,35 +242,5 @@ mod tests {
             node.state.proposer.activation().unwrap().joiners_keys_after().is_some()
         });
         assert_eq!(in_round, [true, true, false]);
-    }
-
-    #[test]
-    fn an_activation_waits_for_the_announcement_and_the_lease() {
-        let (mut node, evicting) = (Node::with_watchdog(), View { victims: NodeSet::of(id(3)), ..view(5, &[1, 2]) });
-        node.state.proposer = Proposer::of_test(evicting.id, 10_000);
-        let left_ms = |node: &mut Node| {
-            node.in_step(|node, step| node.announce_victims(&evicting, step));
-            match proof::late_writers(&node.cx, &node.state, &evicting) {
-                Some(proof::Late::Watchdogs(_, left_ms)) => left_ms,
-                _ => Some(0),
-            }
-        };
-        assert_eq!(left_ms(&mut node), None);
-        let (version, higher) = (node.counters.slot_version, Term { counter: 9, ..evicting.id.term });
-        node.cx.now_ms = 90_000;
-        for (uuid, good) in [
-            (DISK, None),
-            (DISK, Some(cycle(version - 1, Term::ZERO))),
-            (DISK, Some(cycle(version, higher))),
-            (DISK + 1, Some(cycle(version, Term::ZERO))),
-        ] {
-            node.state.qdisk.pretend(uuid, good);
-            assert_eq!(left_ms(&mut node), None, "not announced: {uuid} {good:?}");
-        }
-        node.state.qdisk.pretend(DISK, Some(cycle(version, Term::ZERO)));
-        for (now_ms, expected_ms) in [(90_000, 16_000), (105_999, 1), (106_000, 0)] {
-            node.cx.now_ms = now_ms;
-            assert_eq!(left_ms(&mut node), Some(expected_ms), "the lease is 16 s, from 90 s");
-        }
     }
 }

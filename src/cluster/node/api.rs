@@ -10,7 +10,7 @@ use crate::cluster::event::{Settings, Withdrawals};
 use crate::cluster::lockspaces::{LockspaceStatus, WaitingFor};
 use crate::cluster::policy::{flapping, outage, plan};
 use crate::cluster::requests::{Departure, NeedsReboot, RequestRefused};
-use crate::cluster::rules::{configs, departure, disk_changes, incarnation, lease, proof, quorum};
+use crate::cluster::rules::{configs, departure, disk_changes, incarnation, proof, quorum};
 use crate::cluster::services::{Overview, ServiceRefused, Supervised, glue as services};
 use crate::cluster::status::{DiskRole, Status, snapshot};
 use crate::wire::{EvictionRequest, Message};
@@ -83,16 +83,6 @@ impl Node {
         outage::doubts_network(&self.cx, &self.state, &self.policy.detector)
     }
 
-    /// May the watchdog be fed now? Always with reservation fencing, or if this incarnation has not opened its gate.
-    pub fn may_feed_watchdog(&self, now_ms: u64) -> bool {
-        lease::may_feed_watchdog(&self.cx, &self.state, now_ms)
-    }
-
-    /// Start of the watchdog's lease. `None` if it has not begun, or with reservation fencing.
-    pub fn renewed_ms(&self) -> Option<u64> {
-        lease::renewed_ms(&self.cx, &self.state)
-    }
-
     // ---- operators --------------------------------------------------------------------------------------------------
 
     /// May this node request the eviction of `node` now? Returns the incarnation that would be evicted.
@@ -127,7 +117,7 @@ impl Node {
 
     /// Why no further incarnation may begin in this boot once this one has left; `None` if one may.
     pub fn needs_reboot(&self) -> Option<NeedsReboot> {
-        departure::needs_reboot(&self.cx, &self.state, self.flags())
+        departure::needs_reboot(&self.state, self.flags())
     }
 
     // ---- data disks -------------------------------------------------------------------------------------------------
@@ -220,9 +210,9 @@ impl Node {
         self.supervised().map(|service| service.spec.longest_stop_ms()).max().unwrap_or(0)
     }
 
-    /// True if this node holds no service, and if no service would wait for it after it has left.
+    /// True if this node holds no service.
     pub fn services_are_stopped(&self) -> bool {
-        services::are_stopped(&self.cx, &self.state, &self.services)
+        !self.services.holds_any()
     }
 
     /// The request of this node's operator that no view has carried out yet.

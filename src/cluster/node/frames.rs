@@ -5,7 +5,7 @@ use super::Node;
 use crate::base::{Incarnation, NodeId, NodeSet, Nonce};
 use crate::cluster::event::{SelfFence, Settings};
 use crate::cluster::policy::{flapping, plan};
-use crate::cluster::rules::{configs, departure, flags, incarnation, lease, paxos};
+use crate::cluster::rules::{configs, departure, flags, incarnation, paxos};
 use crate::cluster::services::glue as services;
 use crate::cluster::state::peers::Session;
 use crate::cluster::step::Step;
@@ -111,9 +111,6 @@ impl Node {
         let told_before = state.peers.of(from).returned_keys();
         if let Some(echo) = state.peers.record_heartbeat(from, heartbeat, step.counters.op) {
             policy.detector.echo(from, echo);
-            if lease::heartbeat_is_evidence(cx, state, from) {
-                state.lease.renew(NodeSet::of(from), echo.sent_ms);
-            }
         }
         // A peer's alarm would end with that peer. Only what is new in its heartbeat counts, or no node could dismiss
         // the alarm before the others.
@@ -290,9 +287,8 @@ mod tests {
     use crate::base::trace::Ring;
     use crate::base::{Term, ViewId};
     use crate::cluster::event::{Actions, Event};
-    use crate::cluster::fixture::{self, id};
+    use crate::cluster::fixture::id;
     use crate::cluster::state::acceptor::ProposerRequest;
-    use crate::disk::NodeFlags;
 
     const HEARTBEAT_MS: u64 = 200;
 
@@ -327,15 +323,6 @@ mod tests {
         // The last frame from before the reset arrived 100 ms after the start.
         let node = boots(|now_ms| Some((now_ms as u32).saturating_sub(100)), 20_000);
         assert!(!node.state.startup.clone_proven() && node.incarnation() == Incarnation(8));
-    }
-
-    #[test]
-    fn a_heartbeat_renews_the_lease_from_when_the_echoed_one_was_sent() {
-        let mut node = Node::with_watchdog();
-        let mut echo = fixture::heartbeat(node.state.member.committed_id(), NodeFlags::empty());
-        assert_eq!(node.state.peers.number_heartbeat(&mut echo, 9_000), 1);
-        node.in_step(|node, step| node.on_heartbeat(id(2), &echo, step));
-        assert_eq!(node.state.lease.no_eviction_ms(id(2)), Some(9_000));
     }
 
     #[test]

@@ -229,12 +229,6 @@ impl Node {
         let Cx { settings, boot, .. } = Cx::of_test(nodes);
         Node::new(settings, boot, 0)
     }
-
-    /// See `fixture::member_with_watchdog`.
-    fn with_watchdog() -> Node {
-        let (cx, state) = crate::cluster::fixture::member_with_watchdog();
-        Node { cx, state, ..Node::of_test(3) }
-    }
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use crate::base::{DiskSet, NodeSet};
 use crate::cluster::event::{Action, Op, SelfFence};
 use crate::cluster::policy::election;
 use crate::cluster::rules::proof::Commands;
-use crate::cluster::rules::{commands, disk_changes, exclusion, flags, lease, quorum, register, returned_keys};
+use crate::cluster::rules::{commands, disk_changes, exclusion, flags, quorum, register, returned_keys};
 use crate::cluster::state::disks::{Consequence, SHARED_DISK};
 use crate::cluster::state::qdisk::{Cycle, Own, Written};
 use crate::cluster::step::Step;
@@ -192,8 +192,6 @@ impl Node {
     fn end_cycle(&mut self, cycle: Cycle, image: &Image, step: &mut Step<'_>) {
         let Node { cx, state, .. } = self;
         state.qdisk.end_cycle(cx, cycle, image, step);
-        let (nodes, at_ms) = lease::evidence_of_cycle(cx, state, &cycle, image);
-        state.lease.renew(nodes, at_ms);
         if cx.is_starting() {
             // This incarnation is now visible to peers, so start the wait for them here.
             cx.started_ms = cx.now_ms;
@@ -206,8 +204,6 @@ impl Node {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::fixture::{DISK, id};
-    use crate::disk::HeaderInfo;
 
     #[test]
     fn an_answer_from_before_a_new_registration_no_longer_matches() {
@@ -217,16 +213,13 @@ mod tests {
         assert!(!node.state.member.has_reported(nonce));
     }
 
+    /// A path was redirected, and then led back to this node's damaged slot. The disk's votes must not count.
     #[test]
-    fn a_read_renews_the_lease_by_the_readable_slots() {
-        let mut node = Node::with_watchdog();
-        node.state.qdisk.pretend_read(9_000);
-        let mut image = Box::new(Image::empty());
-        image.header = Ok(HeaderInfo { uuid: DISK, adopted: true });
-        image.slots[0] = SlotRead::Valid(flags::own_slot(&node.cx, &node.state, node.flags()));
-        image.slots[1] = SlotRead::Unreadable;
-        node.in_step(|node, step| node.on_qdisk_read(1, Ok(&image), step));
-        assert_eq!(node.state.lease.no_eviction_ms(id(2)), None, "the slot of node 2 is damaged");
-        assert_eq!(node.state.lease.no_eviction_ms(id(3)), Some(9_000), "the first use of the sequence counts");
+    fn a_cycle_does_not_count_if_its_write_went_to_another_disk() {
+        let mut node = Node::of_test(2);
+        let own = [Some(1), None].map(|version| {
+            node.in_step(|node, step| node.state.qdisk.check_own_slot(&node.cx, &SlotRead::Unreadable, version, step))
+        });
+        assert_eq!(own, [Own::Missing, Own::AsExpected]);
     }
 }

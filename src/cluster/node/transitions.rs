@@ -271,7 +271,6 @@ impl Node {
         for node in cx.settings.nodes.without(next.nodes).iter() {
             state.peers.forget(node);
             state.qdisk.forget(node);
-            state.lease.forget(node);
             policy.detector.forget(node);
         }
         state.disks.forget_withdrawals(cx.settings.data_disks.kept_in(&next.data_disks));

@@ -6,7 +6,7 @@ use crate::cluster::cx::Cx;
 use crate::cluster::event::Settings;
 use crate::cluster::state::State;
 use crate::cluster::state::configs::NamedConfigs;
-use crate::cluster::votes::{Votes, needs_cold_votes_for_eviction, needs_cold_votes_for_view};
+use crate::cluster::votes::Votes;
 use crate::disk::NodeFlags;
 use crate::wire::Message;
 
@@ -110,8 +110,7 @@ pub fn votes_for_change(cx: &Cx, state: &State, view: &View) -> Option<Votes> {
         return None;
     }
     let votes = Votes { warm: view.members, cold: NodeSet::EMPTY, qdisk: quorum::may_claim_qdisk(cx, state) };
-    let needs_cold_votes = configs.by_either(cx, true, needs_cold_votes_for_eviction, votes)
-        || (cx.uses_watchdog() && configs.by_either(cx, true, needs_cold_votes_for_view, votes));
+    let needs_cold_votes = configs.needs_cold_votes(cx, true, votes);
     (!needs_cold_votes && configs.is_quorum_for(cx, configs.staged_stamp(), votes, false)).then_some(votes)
 }
 

@@ -46,9 +46,8 @@ pub fn has_left_cleanly(state: &State, gone: EvictionRequest) -> bool {
 
 /// Why no further incarnation may begin in this boot; `None` if one may, provided that the kernel has let go of the
 /// disks. A target knows the session, not the incarnation, so it would take an old command for one of the successor.
-pub fn needs_reboot(cx: &Cx, state: &State, flags: NodeFlags) -> Option<NeedsReboot> {
+pub fn needs_reboot(state: &State, flags: NodeFlags) -> Option<NeedsReboot> {
     let reasons = [
-        (cx.uses_watchdog(), NeedsReboot::Watchdog),
         (flags.contains(NodeFlags::DISK_FAULT), NeedsReboot::DiskFault),
         (state.disks.may_get_register(|_| true), NeedsReboot::Register),
     ];

@@ -106,7 +106,7 @@ fn removed_by(cx: &Cx, state: &State, next: &Settings) -> DiskSet {
 /// node that has missed the change. A node that is no longer configured could not be confirmed off.
 pub fn may_follow(cx: &Cx, state: &State, view: &View, next: &Settings) -> bool {
     let removed = removed_by(cx, state, next);
-    let keeps_one = cx.uses_watchdog() || removed != state.disks.those(DataDisk::is_active);
+    let keeps_one = removed != state.disks.those(DataDisk::is_active);
     keeps_one
         && removed.is_subset(named_by_all(cx, state, view.members, |report| report.withdrawn))
         && unsettled(cx, state, view).is_subset(next.nodes)

@@ -58,7 +58,7 @@ pub fn own_slot(cx: &Cx, state: &State, mut flags: NodeFlags) -> Slot {
         incarnation: cx.incarnation,
         nonce: cx.boot.nonce,
         boot_id: cx.boot.boot_id,
-        sequence: state.qdisk.sequence().0,
+        sequence: state.qdisk.sequence(),
         promised: state.acceptor.promised(),
         accepted: state.acceptor.accepted().copied(),
         phase: state.acceptor.phase(),

@@ -4,7 +4,7 @@
 //! coordinator then makes a leadership check and reads the keys on all disks before it answers. Its earlier knowledge
 //! may be outdated: another coordinator may have evicted the member since the activation.
 
-use super::{disk_changes, lease, quorum, register};
+use super::{disk_changes, quorum, register};
 use crate::base::{NodeId, NodeSet, Nonce, View, ViewId};
 use crate::cluster::cx::Cx;
 use crate::cluster::state::State;
@@ -36,7 +36,7 @@ pub fn of_member(cx: &Cx, state: &State, id: ViewId, nonce: Nonce) -> Option<Gat
 fn permit(cx: &Cx, state: &State) -> Option<GatePermit> {
     let view = state.member.joined(cx).filter(|_| state.member.is_active() && !state.member.gate_is_open())?;
     let view = Some(view).filter(|_| disk_changes::has_cut_off(cx, state))?;
-    (register::can_write_everywhere(cx, state) && lease::holds(cx, state, cx.now_ms)).then_some(GatePermit(view.id))
+    register::can_write_everywhere(cx, state).then_some(GatePermit(view.id))
 }
 
 // ---- a member -------------------------------------------------------------------------------------------------------

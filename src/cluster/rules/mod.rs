@@ -16,7 +16,6 @@
 //! | `returned_keys` | which keys may be removed without a view |
 //! | `commands` | the permit for the next command to a disk |
 //! | `departure` | who may have left writes behind, and when a node has left |
-//! | `lease` | fencing by watchdog |
 //! | `proof` | when the victims of a view are fenced |
 //! | `gate` | when a node may use the shared storage |
 //! | `paxos` | what is promised, accepted and committed |
@@ -33,7 +32,6 @@ pub mod exclusion;
 pub mod flags;
 pub mod gate;
 pub mod incarnation;
-pub mod lease;
 pub mod next_view;
 pub mod paxos;
 pub mod proof;

@@ -8,7 +8,7 @@ use crate::cluster::cx::Cx;
 use crate::cluster::state::State;
 use crate::cluster::state::proposer::Leading;
 use crate::cluster::status::DiskRole;
-use crate::cluster::votes::{Votes, needs_cold_votes_for_eviction, needs_cold_votes_for_view};
+use crate::cluster::votes::Votes;
 
 /// The successor of the proposer's base, with those of `wanted` that may be members. `ballot`: the votes that it is
 /// expected to get. `joint`: it changes to the staged configuration. `None` if this node may not be a member itself, or
@@ -29,16 +29,15 @@ pub fn build(
     let known = wanted.intersection(votes.nodes().union(state.peers.reachable()));
     let members: NodeSet = known.iter().filter(|node| may_join(cx, state, base, *node, config)).collect();
     let incarnations = incarnations(cx, state, base, members);
-    let may_miss = |test| state.configs.by_either(cx, joint, test, votes);
     let mut view = View {
         id: ViewId { term: leading.term(), sequence: sequence(leading, &incarnations, votes.qdisk)? },
         members,
-        victims: victims(cx, state, base, members, may_miss(needs_cold_votes_for_view)),
+        victims: victims(cx, state, base, members),
         reregister: NodeSet::EMPTY,
         cleared_disks: DiskSet::EMPTY,
         disks: DiskChanges::NONE,
         // The quorum may have missed a view that evicted some of these members (see `View::forgotten`).
-        forgotten: match may_miss(needs_cold_votes_for_eviction) {
+        forgotten: match state.configs.needs_cold_votes(cx, joint, votes) {
             true => members.intersection(votes.warm),
             false => base.map_or(NodeSet::EMPTY, |base| base.forgotten).intersection(members),
         },
@@ -93,18 +92,13 @@ pub fn key_owners(cx: &Cx, state: &State, members: NodeSet) -> impl Iterator<Ite
     state.disks.owners(cx).chain(on_pending.filter(move |(node, _)| !members.contains(*node)))
 }
 
-/// The nodes that must be proven fenced before the next view is active. `may_miss_a_view`: its quorum needs cold
-/// votes.
-fn victims(cx: &Cx, state: &State, base: Option<&View>, members: NodeSet, may_miss_a_view: bool) -> NodeSet {
+/// The nodes that must be proven fenced before the next view is active.
+fn victims(cx: &Cx, state: &State, base: Option<&View>, members: NodeSet) -> NodeSet {
     let mut victims = base.map_or(NodeSet::EMPTY, |base| {
         // The victims of an active view are fenced.
         if state.member.has_activated(base) { base.members } else { base.members.union(base.victims) }
     });
-    // Members of a view unknown to this node may still be writing. Reservation keys would identify them, but watchdog
-    // fencing has none, so every node is a potential victim.
-    if cx.uses_watchdog() && (base.is_none() || may_miss_a_view) {
-        victims = cx.settings.nodes;
-    }
+    // Members of a view unknown to this node may still be writing. Their keys identify them.
     state.disks.owners(cx).for_each(|(node, _)| victims.insert(node));
     victims.without(members)
 }
@@ -130,14 +124,14 @@ fn qdisk_uuid(cx: &Cx, state: &State, base: Option<&View>, holds_qdisk: bool) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::fixture::{heartbeat, id, member_with_watchdog, view};
+    use crate::cluster::fixture::{heartbeat, id, member, view};
     use crate::cluster::state::proposer::Proposer;
     use crate::disk::NodeFlags;
     use crate::wire::Heartbeat;
 
     #[test]
     fn a_node_that_has_neither_promised_nor_is_alive_is_no_member() {
-        let (cx, mut state) = member_with_watchdog();
+        let (cx, mut state) = member();
         state.proposer = Proposer::of_test(view(5, &[1]).id, 0);
         let heartbeat = Heartbeat { config: cx.config, ..heartbeat(ViewId::ZERO, NodeFlags::WARM) };
         for node in cx.others().iter() {

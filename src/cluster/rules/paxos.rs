@@ -12,7 +12,7 @@ use crate::cluster::cx::Cx;
 use crate::cluster::state::State;
 use crate::cluster::state::acceptor::ProposerRequest;
 use crate::cluster::state::proposer::{Check, Preparing, Tally, higher};
-use crate::cluster::votes::{Votes, is_quorum, needs_cold_votes_for_eviction};
+use crate::cluster::votes::{Votes, is_quorum};
 use crate::disk::NodeFlags;
 use crate::wire::{Heartbeat, Message};
 
@@ -193,7 +193,7 @@ pub fn is_committed(cx: &Cx, state: &State, proposal: &Proposal, tally: &Tally) 
     // the proposer expected more warm votes and named none, the view is not committed.
     let unmarked = !view.members.intersection(votes.warm).is_subset(view.forgotten);
     let joint = view.config != cx.config;
-    let forgets_a_member = unmarked && state.configs.by_either(cx, joint, needs_cold_votes_for_eviction, votes);
+    let forgets_a_member = unmarked && state.configs.needs_cold_votes(cx, joint, votes);
     !lacks_qdisk && !forgets_a_member && state.configs.is_quorum_for(cx, view.config, votes, proposal.base.is_none())
 }
 
@@ -258,11 +258,11 @@ pub fn news_for(state: &State, heartbeat: &Heartbeat) -> Option<Message> {
 mod tests {
     use super::*;
     use crate::base::{Incarnation, Nonce};
-    use crate::cluster::fixture::{DISK, cycle, id, member_with_watchdog, view};
+    use crate::cluster::fixture::{DISK, cycle, id, member, view};
 
     #[test]
     fn a_view_with_the_quorum_disk_is_not_confirmed_by_the_nodes_alone() {
-        let ((cx, mut state), view) = (member_with_watchdog(), view(4, &[1, 2, 3]));
+        let ((cx, mut state), view) = (member(), view(4, &[1, 2, 3]));
         let votes = Votes { warm: view.members, ..Votes::default() };
         assert!(is_quorum(&cx.settings, votes, false));
         let check = Check::Pending { version: Some(1), round: Some(1), votes };
@@ -273,7 +273,7 @@ mod tests {
 
     #[test]
     fn the_floor_of_a_term_includes_a_node_that_has_promised_but_counts_as_dead() {
-        let (cx, mut state) = member_with_watchdog();
+        let (cx, mut state) = member();
         _ = state.peers.open(id(2), Incarnation(9), Nonce(3), 0);
         state.proposer.begin(Term { counter: 8 << 24, node: Some(id(1)), incarnation: cx.incarnation }, 0, 0, 0);
         let votes = Votes { warm: cx.settings.nodes, ..Votes::default() };

@@ -10,7 +10,7 @@
 
 use heapless::Vec;
 
-use super::{aborts, configs, disk_changes, lease, quorum, register};
+use super::{aborts, configs, disk_changes, quorum, register};
 use crate::base::limits::DATA_DISKS_MAX;
 use crate::base::{DiskSet, Incarnation, NodeId, NodeSet, PrKey, View};
 use crate::cluster::cx::Cx;
@@ -37,11 +37,9 @@ pub enum Proof {
 /// The commands that the proof needs now, with the indices of their disks.
 pub type Commands = Vec<(usize, PrCommand), DATA_DISKS_MAX>;
 
-/// Why a victim may still write although its key is gone, or although there are no keys.
+/// Why a victim may still write although its key is gone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Late {
-    /// Their watchdogs may not have fired. The time is `None` before they are announced.
-    Watchdogs(NodeSet, Option<u64>),
     /// The aborts of their writes may still be running.
     Abort(NodeSet),
     /// A target may still have their writes queued.
@@ -172,10 +170,6 @@ fn predate(
 
 /// The first reason why a victim of the view that this node leads may still write, apart from its key.
 pub fn late_writers(cx: &Cx, state: &State, view: &View) -> Option<Late> {
-    let (running, left_ms) = (lease::victims_running(cx, state, view), lease::watchdogs_fire_in_ms(cx, state, view));
-    if !running.is_empty() && left_ms != Some(0) {
-        return Some(Late::Watchdogs(running, left_ms));
-    }
     let unaborted = aborts::unaborted_victims(cx, state, view);
     if !unaborted.is_empty() {
         return Some(Late::Abort(unaborted));
@@ -204,8 +198,8 @@ fn awaited_registers(state: &State, view: &View) -> NodeSet {
 /// May an operator confirm on this node that the machine of `node` is off? Returns the incarnation that this covers.
 ///
 /// Any node accepts the confirmation for the owner of a lost slot on the quorum disk. For a victim only the coordinator
-/// accepts it, and only where no disk can prove the fence: while waiting for watchdogs to fire, or while a REGISTER
-/// that a view ordered, one to a new disk, or an abort on NVMe, may still be in flight.
+/// accepts it, and only where no disk can prove the fence: while a REGISTER that a view ordered, one to a new disk, or
+/// an abort on NVMe, may still be in flight.
 pub fn may_confirm_off(cx: &Cx, state: &State, node: NodeId) -> Result<EvictionRequest, RequestRefused> {
     if !cx.settings.nodes.contains(node) {
         return Err(RequestRefused::Unknown);
@@ -221,7 +215,7 @@ pub fn may_confirm_off(cx: &Cx, state: &State, node: NodeId) -> Result<EvictionR
     };
     let incarnation = view.incarnations.of(node);
     let unprovable = view.victims.intersection(view.reregister).union(aborts::unprovable(state, view));
-    let awaited = unprovable.union(lease::victims_running(cx, state, view)).contains(node);
+    let awaited = unprovable.contains(node);
     let holds_up_disks = disk_changes::unsettled(cx, state, view).without(view.members).contains(node);
     if !holds_up_disks && (state.member.is_active() || !awaited || incarnation == Incarnation::NONE) {
         return Err(RequestRefused::NotAwaited);

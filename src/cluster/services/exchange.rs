@@ -252,9 +252,6 @@ impl Services {
         if let Some((request, _)) = self.request.take_if(|(_, until_ms)| cx.now_ms >= *until_ms) {
             effects.log(ServiceEvent::NotDone(request));
         }
-        // A confirmation that a node is off must not outlast that node's return.
-        let has_returned = |request: &ServiceRequest| request.node.is_some_and(|node| cx.view.members.contains(node));
-        self.request.take_if(|(request, _)| request.verb == Verb::Ack && has_returned(request));
         let stopped = self.supervisor.instances.iter().find(|instance| instance.stopped_here);
         if let Some(service) = stopped.map(|instance| instance.spec.id).filter(|_| self.request.is_none()) {
             self.request = Some((ServiceRequest { verb: Verb::Stop, service, node: None, force: false }, u64::MAX));

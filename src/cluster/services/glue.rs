@@ -6,7 +6,7 @@ use crate::base::service::Operation;
 use crate::base::{Directives, NodeId, NodeSet, ServiceId, View};
 use crate::cluster::cx::Cx;
 use crate::cluster::event::{Action, Op, SelfFence};
-use crate::cluster::rules::{lease, quorum};
+use crate::cluster::rules::quorum;
 use crate::cluster::state::State;
 use crate::cluster::state::disks::DataDisk;
 use crate::cluster::step::Step;
@@ -114,8 +114,7 @@ pub fn lease_ms(cx: &Cx, state: &State) -> u64 {
     if cx.is_over() {
         return 0;
     }
-    let feeds = cx.uses_watchdog() && lease::may_feed_watchdog(cx, state, cx.now_ms);
-    if quorum::is_quorate(cx, state) || feeds {
+    if quorum::is_quorate(cx, state) {
         return cx.now_ms + cx.suspect_ms();
     }
     // One disk is enough: no view without this node is activated while any disk has its key. That does not hold for one
@@ -141,13 +140,6 @@ pub fn deadline_ms(cx: &Cx, state: &State, services: &Services) -> Option<u64> {
 /// The services of the cluster; `None` if this node is not a member.
 pub fn overview<'a>(cx: &'a Cx, services: &'a Services) -> Option<Overview<'a>> {
     services.overview(&cx.settings.services).filter(|overview| overview.view.config == cx.config)
-}
-
-/// True if this node holds no service, and if no service would wait for it after it has left. Without quorum the latter
-/// cannot be helped.
-pub fn are_stopped(cx: &Cx, state: &State, services: &Services) -> bool {
-    let recorded = state.member.joined(cx).is_some_and(|view| view.directives.owners().contains(cx.me()));
-    !(services.holds_any() || (recorded && quorum::is_quorate(cx, state) && !cx.settings.services.is_empty()))
 }
 
 /// Why no view could carry out a request now.

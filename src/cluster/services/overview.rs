@@ -51,8 +51,6 @@ pub enum ServiceRefused {
     NotOutdated,
     /// No other node can run the service.
     NowhereElse,
-    /// No service waits for the named node.
-    NotAwaited,
 }
 
 /// Why a node that cannot stop a service is not reset.
@@ -239,11 +237,6 @@ impl Overview<'_> {
         }
     }
 
-    /// The evicted owner of a service with `outside`. The service waits until that node rejoins, or for `confirm-off`.
-    pub fn awaited(&self, service: usize) -> Option<NodeId> {
-        self.directive(service).owner.filter(|owner| self.specs[service].outside && !self.view.members.contains(*owner))
-    }
-
     /// Why the node cannot run the service.
     pub fn obstacle(&self, service: usize, node: NodeId) -> Option<Obstacle> {
         let apart = || self.rival(service, node).map(|rival| Obstacle::Apart(self.specs[rival].id));
@@ -331,13 +324,6 @@ impl Overview<'_> {
                 return is_stuck.then_some(request).ok_or(ServiceRefused::NotOutdated);
             }
             Verb::Drain | Verb::Undrain => return request.node.map(|_| request).ok_or(ServiceRefused::Unknown),
-            Verb::Ack => {
-                let mut awaited = (0..self.specs.len()).filter_map(|service| self.awaited(service));
-                return awaited
-                    .any(|node| request.node == Some(node))
-                    .then_some(request)
-                    .ok_or(ServiceRefused::NotAwaited);
-            }
             _ => self.index(request.service).ok_or(ServiceRefused::Unknown)?,
         };
         if self.directive(service).flags.contains(Flags::FROZEN) && !matches!(request.verb, Verb::Freeze | Verb::Thaw) {

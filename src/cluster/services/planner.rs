@@ -52,7 +52,8 @@ impl Planner {
         if !overview.behind().is_empty() || self.amended.is_some() {
             return None;
         }
-        let mut directives = pruned(&overview);
+        let mut directives = overview.view.directives;
+        directives.retain(|service| overview.index(service).is_some());
         if directives != cx.view.directives {
             self.amended = cx.may_amend.then_some(directives);
             return None;
@@ -80,8 +81,7 @@ impl Planner {
                 decide(service, troubled.contains(service), evicting, &overview, cx)
             };
             let wanted = decision.order;
-            let may_run =
-                !withdraws(before.orders[service], wanted) && record_owner(wanted, &mut directive, service, &overview);
+            let may_run = !withdraws(before.orders[service], wanted);
             orders[service] = if may_run || wanted == Order::Stop { wanted } else { Order::Keep };
             // The next services see the new owner. They also see one whose order is withdrawn, since it may still
             // begin.
@@ -193,10 +193,7 @@ fn decide(
     if !cx.may_amend && is_stopped_locally(service, overview) {
         return Order::Stop.into();
     }
-    // Rule V5: without a new view, only the recorded owner could run it.
-    let bound_to = overview.directive(service).owner.filter(|_| !cx.may_amend);
-    let excluded = bound_to.map_or(evicting, |owner| cx.view.members.without(NodeSet::of(owner)));
-    let Some(holder) = owners.first().or(holders.first()) else { return place(service, excluded, overview).into() };
+    let Some(holder) = owners.first().or(holders.first()) else { return place(service, evicting, overview).into() };
     let is_forced = |node: &NodeId| (report(*node).state, report(*node).on_stuck) == (State::Stuck, OnStuck::Reset);
     if let Some(node) = holders.intersection(cx.resettable).iter().find(is_forced) {
         return Decision { order: Order::Stop, request: Some((Verb::Reset, service, node)) };
@@ -214,7 +211,6 @@ fn decide(
         return Decision { order: Order::Keep, request: Some((Verb::Pin, service, holder)) };
     }
     let has_better_place = cx.may_amend && evicting.is_empty() && has_better_place(service, holder, overview);
-    let lasting_trouble = lasting_trouble && bound_to.is_none();
     let should_move = unwanted || lasting_trouble || has_better_place || evicting.contains(holder);
     // Rule V7: on a tainted node a stop would gain nothing, since no other node could start the service. One that waits
     // there for a restart which is not allowed is down anyway, and its stop lets the node be evicted.
@@ -346,36 +342,4 @@ fn place(service: usize, excluded: NodeSet, overview: &Overview<'_>) -> Order {
 /// a plan without that order.
 fn withdraws(before: Order, wanted: Order) -> bool {
     matches!(before, Order::Run(_)) && wanted != before
-}
-
-/// Rule V5 for `outside`: keeps the directive's `owner` up to date. True if the view already records the owner that the
-/// order names, so that every later coordinator knows whom to wait for.
-fn record_owner(wanted: Order, directive: &mut Directive, service: usize, overview: &Overview<'_>) -> bool {
-    if !overview.specs[service].outside {
-        directive.owner = None;
-        return true;
-    }
-    match wanted {
-        _ if overview.awaited(service).is_some() => {}
-        Order::Run(node) if directive.owner == Some(node) => return true,
-        Order::Run(node) => directive.owner = Some(node),
-        Order::Keep | Order::Stop => _ = directive.owner.take_if(|owner| !overview.may_hold(service).contains(*owner)),
-    }
-    false
-}
-
-/// The view's directives without those of services that are no longer configured. One with `outside` may only have been
-/// renamed, so those that have no recorded owner inherit its owner.
-fn pruned(overview: &Overview<'_>) -> Directives {
-    let [mut kept, mut dropped] = [overview.view.directives; 2];
-    kept.retain(|service| overview.index(service).is_some());
-    dropped.retain(|service| overview.index(service).is_none());
-    let evicted = dropped.owners().without(overview.view.members);
-    if let Some(owner) = evicted.first().or(dropped.owners().first()) {
-        for spec in overview.specs.iter().filter(|spec| spec.outside) {
-            let directive = kept.of(spec.id);
-            kept.set(spec.id, Directive { owner: directive.owner.or(Some(owner)), ..directive });
-        }
-    }
-    kept
 }

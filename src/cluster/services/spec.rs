@@ -19,7 +19,6 @@ pub struct ServiceSpec {
     pub apart_from: ServiceSet,
     pub prefer_apart_from: ServiceSet,
     pub disks: DiskSet,
-    pub outside: bool,
     pub restarts: u16,
     pub restart_window_ms: u32,
     /// At least one.
@@ -80,7 +79,6 @@ impl ServiceSpec {
             disks: service.disks.map_or(DiskSet::ALL, |listed| {
                 cluster.disks().enumerate().filter(|(at, _)| listed.contains(*at)).map(|(_, disk)| disk.0).collect()
             }),
-            outside: service.outside,
             restarts: service.restarts,
             restart_window_ms: service.restart_window_ms,
             resources: service.resources.iter().map(resource).collect(),

@@ -206,7 +206,7 @@ impl Acceptor {
 mod tests {
     use super::*;
     use crate::base::NodeSet;
-    use crate::cluster::fixture::{id, member_with_watchdog, view};
+    use crate::cluster::fixture::{id, member, view};
     use crate::cluster::state::member::Learned;
 
     fn namesakes() -> (View, View) {
@@ -225,7 +225,7 @@ mod tests {
 
     #[test]
     fn a_view_is_not_active_because_its_namesake_is() {
-        let ((real, namesake), (cx, mut state)) = (namesakes(), member_with_watchdog());
+        let ((real, namesake), (cx, mut state)) = (namesakes(), member());
         state.member.follow(&real);
         let learned = [real, namesake].map(|view| state.member.classify(&cx, &view, Phase::Active));
         assert_eq!(learned, [Learned::Active, Learned::Old]);

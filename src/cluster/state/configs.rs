@@ -7,7 +7,7 @@
 use crate::base::{ConfigStamp, Phase, View, ViewId};
 use crate::cluster::cx::Cx;
 use crate::cluster::event::Settings;
-use crate::cluster::votes::{Votes, is_quorum};
+use crate::cluster::votes::{Votes, is_quorum, needs_cold_votes_for_eviction};
 
 /// The configurations that a view names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -85,9 +85,10 @@ impl Configs {
 
     // ---- joint quorums ----------------------------------------------------------------------------------------------
 
-    /// Does `test` hold under the active configuration or, for a `joint` view, under the staged one?
-    pub fn by_either(&self, cx: &Cx, joint: bool, test: fn(&Settings, Votes) -> bool, votes: Votes) -> bool {
-        test(&cx.settings, votes) || self.staged().is_some_and(|next| joint && test(next, votes))
+    /// Does this quorum need cold votes under the active configuration or, for a `joint` view, under the staged one?
+    pub fn needs_cold_votes(&self, cx: &Cx, joint: bool, votes: Votes) -> bool {
+        needs_cold_votes_for_eviction(&cx.settings, votes)
+            || self.staged().is_some_and(|next| joint && needs_cold_votes_for_eviction(next, votes))
     }
 
     /// Is this a quorum for a view under this configuration? If that is the staged one, the ballot must be a quorum

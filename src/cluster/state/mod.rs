@@ -7,7 +7,6 @@ pub mod acceptor;
 pub mod configs;
 pub mod departures;
 pub mod disks;
-pub mod lease;
 pub mod member;
 pub mod peers;
 pub mod proposer;
@@ -27,7 +26,6 @@ pub struct State {
     pub acceptor: acceptor::Acceptor,
     pub proposer: proposer::Proposer,
     pub member: member::Member,
-    pub lease: lease::Lease,
     pub departures: departures::Departures,
 }
 
@@ -43,7 +41,6 @@ impl State {
             acceptor: acceptor::Acceptor::new(),
             proposer: proposer::Proposer::new(),
             member: member::Member::new(),
-            lease: lease::Lease::new(),
             departures: departures::Departures::default(),
         }
     }

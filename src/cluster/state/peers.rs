@@ -28,8 +28,6 @@ pub struct Peer {
     pub heartbeat: Option<Heartbeat>,
     /// When the last frame of this session arrived, whether or not the peer hears this node.
     pub frame_ms: Option<u64>,
-    /// When this node sent the heartbeat that the peer's last one echoes.
-    echo_sent_ms: Option<u64>,
     /// When the peer last became alive.
     pub alive_since_ms: u64,
     /// The peer's configuration, if it is heard and that differs from this node's.
@@ -67,7 +65,6 @@ impl Peer {
         known: Incarnation::NONE,
         heartbeat: None,
         frame_ms: None,
-        echo_sent_ms: None,
         alive_since_ms: 0,
         foreign_config: None,
         acked_view: ViewId::ZERO,
@@ -99,12 +96,6 @@ impl Peer {
     /// Has a frame arrived within the last `ms`?
     pub fn has_sent_within(&self, cx: &Cx, ms: u64) -> bool {
         self.frame_ms.is_some_and(|at_ms| cx.now_ms - at_ms <= ms)
-    }
-
-    /// Was its last heartbeat written within the last `ms`? A frame may be delayed for any time, but not one that
-    /// echoes a recent one.
-    pub fn has_echoed_within(&self, cx: &Cx, ms: u64) -> bool {
-        self.echo_sent_ms.is_some_and(|at_ms| cx.now_ms - at_ms <= ms)
     }
 
     /// Every READ KEYS after this operation must show the peer's key: it has registered, or opened its gate.
@@ -305,7 +296,6 @@ impl Peers {
             return None;
         }
         let sent = self.sent[heartbeat.echo as usize % SENT_RING];
-        peer.echo_sent_ms = Some(sent.at_ms);
         Some(Echo { sent_ms: sent.at_ms, stalled_ms: self.stalled_ms - sent.stalled_ms })
     }
 

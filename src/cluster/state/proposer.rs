@@ -119,7 +119,6 @@ pub struct Activation {
     checks: [Check; 3],
     /// Per data disk: only a READ KEYS issued after this operation counts as proof. `None` until the check has passed.
     keys_after: Option<[Op; DATA_DISKS_MAX]>,
-    announcement: Announcement,
     was_proven: bool,
     /// The members whose reports are answered together, and the last operation before their round began.
     joiners: (NodeSet, Op),
@@ -133,7 +132,6 @@ impl Activation {
             progress: (now_ms, DiskSet::EMPTY),
             checks: [Check::Idle; 3],
             keys_after: None,
-            announcement: Announcement::Idle,
             was_proven: false,
             joiners: (NodeSet::EMPTY, 0),
         }
@@ -165,10 +163,6 @@ impl Activation {
     /// Only a READ KEYS issued after this operation counts as proof on this disk.
     pub fn keys_after(&self, index: usize) -> Op {
         self.keys_after.expect("B1: the proof follows a leadership check")[index]
-    }
-
-    pub fn announcement(&self) -> Announcement {
-        self.announcement
     }
 
     /// Was the view proven on every disk at least once?
@@ -210,17 +204,6 @@ pub enum Check {
     },
     /// Successful.
     Done,
-}
-
-/// With fencing by watchdog: the publication of a view's victims on the quorum disk (see `rules::lease`).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Announcement {
-    /// Not begun.
-    Idle,
-    /// Waits for a cycle of the quorum disk that writes this version of this node's slot, or a later one.
-    Written { version: u64 },
-    /// Every read of the quorum disk after this time shows it.
-    Made { at_ms: u64 },
 }
 
 impl Proposer {
@@ -422,10 +405,6 @@ impl Proposer {
         if !fenced.is_subset(*before) {
             (*at_ms, *before) = (now_ms, before.union(fenced));
         }
-    }
-
-    pub fn announce(&mut self, announcement: Announcement) {
-        self.leading_mut().activation.announcement = announcement;
     }
 
     /// The proof is complete. True the first time.

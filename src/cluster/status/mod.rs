@@ -49,8 +49,6 @@ pub struct Status {
     pub flags: NodeFlags,
     /// This node's score.
     pub score: u16,
-    /// Age of the watchdog lease (see `rules::lease`); `None` with reservation fencing.
-    pub renewed_ms_ago: Option<u64>,
     /// The first condition that the node is waiting for, if any.
     pub waiting_for: Waiting,
     /// The alarms that wait for an operator of this node.
@@ -163,13 +161,6 @@ pub enum Waiting {
     Abort(NodeSet),
     /// A reboot of these victims, or an operator: their registrations may still reach a target that has lost its keys.
     LateRegister(NodeSet),
-    /// The time at which the watchdogs of all victims must have fired.
-    Watchdogs {
-        /// The victims.
-        victims: NodeSet,
-        /// Time until all of them must have fired; `None` before the victims are announced on the quorum disk.
-        left_ms: Option<u64>,
-    },
     /// Another node, which has to remove the key of this node's earlier incarnation. That key holds the reservation, so
     /// LIO refuses commands of this node.
     EarlierKey {

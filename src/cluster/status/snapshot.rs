@@ -5,7 +5,7 @@ use crate::base::{NodeId, NodeSet};
 use crate::cluster::cx::{Cx, End};
 use crate::cluster::policy::{Policy, flapping};
 use crate::cluster::requests::LastingAlarms;
-use crate::cluster::rules::{configs, departure, disk_changes, lease, proof, quorum};
+use crate::cluster::rules::{configs, departure, disk_changes, proof, quorum};
 use crate::cluster::state::State;
 use crate::cluster::state::disks::DataDisk;
 use crate::cluster::votes;
@@ -55,7 +55,6 @@ pub fn of(cx: &Cx, state: &State, policy: &Policy, flags: NodeFlags, alarms: Las
         quorate: quorum::is_quorate(cx, state),
         flags,
         score: cx.score.sum,
-        renewed_ms_ago: lease::renewed_ms(cx, state).map(|at_ms| now_ms.saturating_sub(at_ms)),
         waiting_for: waiting::reason(cx, state, policy),
         alarms,
         nodes: cx.settings.nodes.iter().map(of_node).collect(),
@@ -63,7 +62,7 @@ pub fn of(cx: &Cx, state: &State, policy: &Policy, flags: NodeFlags, alarms: Las
         disks: disks.iter().map(of_disk).collect(),
         keys: keys.collect(),
         withdrawing: disk_changes::withdrawals(cx, state).disks,
-        needs_reboot: departure::needs_reboot(cx, state, flags),
+        needs_reboot: departure::needs_reboot(state, flags),
         gate_open: state.member.gate().map(|(view, _)| view),
         self_fence: if let Some(End::SelfFence(reason)) = cx.ended { Some(reason) } else { None },
     }

@@ -107,7 +107,6 @@ fn for_activation(cx: &Cx, state: &State, view: &View) -> Waiting {
     }
     let acks = register::unacknowledged(cx, state, view);
     match proof::late_writers(cx, state, view) {
-        Some(Late::Watchdogs(victims, left_ms)) => Waiting::Watchdogs { victims, left_ms },
         Some(Late::Abort(victims)) => Waiting::Abort(victims),
         Some(Late::Drain(wait)) => Waiting::Drain(wait),
         Some(Late::Register(victims)) => Waiting::LateRegister(victims),

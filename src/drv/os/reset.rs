@@ -100,8 +100,8 @@ pub fn has_watchdog() -> bool {
     RESET_HANDLES.get().is_some_and(|handles| handles.watchdog.lock().unwrap_or_else(PoisonError::into_inner).is_some())
 }
 
-/// Changes the watchdog timeout and returns the actual one. Fails if there is no watchdog or its timeout is fixed.
-pub fn set_watchdog_timeout(timeout_s: u32, now_ms: u64) -> std::io::Result<u32> {
+/// Changes the watchdog timeout. Fails if there is no watchdog or its timeout is fixed.
+pub fn set_watchdog_timeout(timeout_s: u32, now_ms: u64) -> std::io::Result<()> {
     let handles = RESET_HANDLES.get();
     let mut kept = handles.map(|handles| handles.watchdog.lock().unwrap_or_else(PoisonError::into_inner));
     match kept.as_mut().and_then(|kept| kept.as_mut()) {

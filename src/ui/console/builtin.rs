@@ -99,9 +99,7 @@ fn watched(text: &str) -> Option<&str> {
 pub(super) fn wants_node(text: &str) -> bool {
     let mut words = last_word(watched(text).unwrap_or(without_name(text))).0.split_ascii_whitespace();
     match (words.next(), words.next(), words.next_back()) {
-        (Some("fence" | "confirm-off" | "replace-slot" | "take-over" | "admit" | "drain" | "undrain"), None, None) => {
-            true
-        }
+        (Some("fence" | "confirm-off" | "replace-slot" | "admit" | "drain" | "undrain"), None, None) => true,
         (Some("service"), Some("start" | "move"), Some(_)) => words.next().is_none(),
         (Some("clusvcadm"), Some(_), Some(last)) => last == "-m",
         (Some("clustat"), Some("-m"), None) => true,
@@ -198,7 +196,7 @@ mod tests {
     fn tab_completes_node_names_where_a_node_is_expected() {
         for text in [
             "fence ",
-            "take-over my",
+            "confirm-off my",
             "drain ",
             "service move web ",
             "clusvcadm -r web -m ",

@@ -35,13 +35,6 @@ impl Display for WithNames<'_, Trace> {
             Trace::Preempted { disk: index, key } => {
                 write!(f, "Removed the key {key} from {} ({}).", disk(index), WithNames(snapshot, key))
             }
-            Trace::Announced { victims, ms } => {
-                write!(
-                    f,
-                    "The eviction of {} is on the quorum disk; its watchdog fires in {ms} ms at the latest.",
-                    nodes(victims)
-                )
-            }
             Trace::Draining(wait) => write!(f, "Waiting for {}.", WithNames(snapshot, wait)),
             Trace::Proven(view) => {
                 write!(f, "Verified keys and reservation of view {} on every data disk.", view.number())

@@ -30,7 +30,6 @@ pub const fn waiting_kind(waiting: &Waiting) -> &'static str {
         Waiting::Drain(_) => "queued-writes",
         Waiting::Abort(_) => "abort",
         Waiting::LateRegister(_) => "late-register",
-        Waiting::Watchdogs { .. } => "watchdogs",
         Waiting::EarlierKey { .. } => "earlier-key",
         Waiting::Acks(_) => "acks",
         Waiting::Proof => "proof",
@@ -165,15 +164,6 @@ impl Display for WithNames<'_, Waiting> {
                 "proof that {} can no longer write. If this persists, the coordinator cannot reach a data disk: see \
                  `keys` there",
                 WithNames(snapshot, nodes)
-            ),
-            Waiting::Watchdogs { victims, left_ms: Some(ms) } => {
-                write!(f, "the watchdog of {} to fire, in {ms} ms at the latest", WithNames(snapshot, victims))
-            }
-            Waiting::Watchdogs { victims, left_ms: None } => write!(
-                f,
-                "the eviction of {} to be written to the quorum disk. If this persists, the coordinator cannot write \
-                 there",
-                WithNames(snapshot, victims)
             ),
             Waiting::EarlierKey { disk: index } => write!(
                 f,

@@ -89,9 +89,7 @@ fn phase(snapshot: &Snapshot<'_>, entry: &Entry<AgentEvent>, recovery_until_ms: 
             *recovery_until_ms = 0;
             fencing.then_some("view")
         }
-        Trace::Preempted { .. } | Trace::Announced { .. } | Trace::Proven(_) | Trace::CannotFence if fencing => {
-            Some("fence")
-        }
+        Trace::Preempted { .. } | Trace::Proven(_) | Trace::CannotFence if fencing => Some("fence"),
         Trace::Activated(..) if fencing => {
             *recovery_until_ms = entry.at_ms.saturating_add(RECOVERY_MS_MAX);
             Some("activation")

@@ -129,7 +129,6 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                 json.flag("failback", row.service.failback)?;
                 json.flag("reset_used", row.has(Flags::RESET_USED))?;
                 json.maybe_text("moved_to", row.directive().moved_to.map(name))?;
-                json.maybe_text("awaited", row.awaited().map(name))?;
                 json.list("notes", |list| notes::each(&row, &mut |note| list.text("", note)))?;
                 json.list("obstacles", |list| {
                     row.obstacles().take(OBSTACLES_MAX).try_for_each(|(nodes, obstacle)| {

@@ -80,12 +80,7 @@ fn details(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
         writeln!(out, "Clients' network: {state}")?;
     }
     super::nodes::nearest_miss(snapshot, out)?;
-    super::nodes::tolerated(snapshot, out)?;
-    match status.renewed_ms_ago {
-        _ if cluster.fencing.watchdog.is_none() => Ok(()),
-        Some(ms) => writeln!(out, "Watchdog: may be fed, this node was not evicted as of {ms} ms ago"),
-        None => writeln!(out, "Watchdog: its lease is not renewed yet, so the gate stays closed"),
-    }
+    super::nodes::tolerated(snapshot, out)
 }
 
 /// Lists the silent nodes that still write to the quorum disk.
@@ -122,8 +117,6 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
     json.maybe_text("phase", status.view.as_ref().map(|(_, how_far)| phase(*how_far)))?;
     json.maybe_text("gate_open", status.gate_open)?;
     super::mounts::json(snapshot, json)?;
-    json.flag("fences_by_watchdog", agent.cluster.fencing.watchdog.is_some())?;
-    json.maybe_number("renewed_ms_ago", status.renewed_ms_ago)?;
     json.number("longest_silence_ms", status.nodes.iter().map(|node| node.longest_silence_ms).max().unwrap_or(0))?;
     json.number("silence_limit_ms", agent.cluster.timing.silence_ms())?;
     json.object("waiting_for", |json| {
@@ -178,14 +171,6 @@ fn warnings(snapshot: &Snapshot<'_>, mut emit: impl FnMut(fmt::Arguments<'_>) ->
     if cluster.previous_key == Some(EXAMPLE_KEY) {
         emit(format_args!(
             "the public example key is still accepted as `previous_key`. Remove it with another `config apply`"
-        ))?;
-    }
-    if let Some(watchdog) = fencing.watchdog {
-        emit(format_args!(
-            "watchdogs fence: an evicted node is only known to be reset {} ms after its last renewal. A paused machine \
-             is not reset at all, and writes when it is resumed. Use a target with reservations where machines can \
-             be paused",
-            watchdog.lease_ms(&snapshot.agent.cluster.timing)
         ))?;
     }
     let cannot_abort = |disk: &DataStatus| fencing.abort == Demand::Preferred && disk.abort == Some(false);

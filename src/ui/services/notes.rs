@@ -156,13 +156,7 @@ fn is_needed_for_quorum(row: &Row<'_>, node: NodeId) -> bool {
 /// Why a service that should run has no owner.
 fn waiting(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     let (snapshot, unsure) = (row.snapshot, row.nodes_in(State::Unknown));
-    if let Some(node) = row.awaited() {
-        emit(format_args!(
-            "waiting for {0}, which was evicted and may still be running it (`outside`). It starts when {0} rejoins. \
-             If that machine is off, confirm it with `take-over {0}`.",
-            snapshot.name(node)
-        ))
-    } else if row.has(Flags::FROZEN) || !row.tainted().is_empty() {
+    if row.has(Flags::FROZEN) || !row.tainted().is_empty() {
         Ok(())
     } else if snapshot.status.stage != Stage::Active {
         emit(format_args!("waiting for the view to be activated; see `status`."))

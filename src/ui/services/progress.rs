@@ -178,7 +178,7 @@ fn of_start(row: &Row<'_>, target: Option<NodeId>) -> Progress {
     // A start that is under way gets its time, however often it has failed before.
     let starting = if row.condition() == Condition::Starting { row.holders() } else { NodeSet::EMPTY };
     let candidates = row.nodes_with(is_untried).union(starting);
-    if row.has(Flags::STOPPED | Flags::FROZEN) || row.awaited().is_some() || stays_stuck(row) {
+    if row.has(Flags::STOPPED | Flags::FROZEN) || stays_stuck(row) {
         Failed
     } else if row.condition() == Condition::Running && row.owner().as_ref().is_some_and(is_target) {
         Done

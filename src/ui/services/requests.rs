@@ -36,11 +36,6 @@ pub fn check(command: &ServiceCommand, snapshot: &Snapshot<'_>) -> Result<Servic
     (snapshot.agent.services.may_request)(resolve(command, snapshot).ok_or(ServiceRefused::Unknown)?)
 }
 
-/// The request that releases the services that wait for this node.
-pub const fn take_over(node: NodeId) -> ServiceRequest {
-    ServiceRequest { verb: Verb::Ack, service: ServiceId::NONE, node: Some(node), force: false }
-}
-
 /// Writes why the command is refused, and the remedy.
 pub fn refusal(
     command: &ServiceCommand,
@@ -85,7 +80,6 @@ pub fn refusal(
             writeln!(out, "no other node can run {name}.")?;
             row.map_or(Ok(()), |row| notes::write(&row, out))
         }
-        ServiceRefused::NotAwaited => writeln!(out, "no service waits for that node."),
     }
 }
 

@@ -64,6 +64,6 @@ pub fn verdict(command: &ServiceCommand, snapshot: &Snapshot<'_>) -> Code {
         Err(ServiceRefused::Unknown | ServiceRefused::Cannot(_, Obstacle::NotMember)) => NO_NODE,
         Err(ServiceRefused::Cannot(..) | ServiceRefused::NowhereElse) => (241, "Service not runnable"),
         Err(ServiceRefused::Conflict) => (255, "Failure: Service is in conflict; check its data, then enable it"),
-        Err(ServiceRefused::NotAwaited | ServiceRefused::NotOutdated) => FAILURE,
+        Err(ServiceRefused::NotOutdated) => FAILURE,
     }
 }

@@ -187,11 +187,6 @@ impl<'a> Row<'a> {
         self.current()?.best(self.index)
     }
 
-    /// The evicted owner for which it waits.
-    pub fn awaited(&self) -> Option<NodeId> {
-        self.current()?.awaited(self.index)
-    }
-
     /// Why the node is not reset if it cannot stop it.
     pub fn spared(&self, node: NodeId) -> Option<StuckNotReset> {
         self.current()?.spared(self.index, node)

@@ -35,7 +35,6 @@ pub fn configured() -> Services {
             apart_from: if index == 2 { ServiceSet::of(1) } else { ServiceSet::EMPTY },
             prefer_apart_from: ServiceSet::EMPTY,
             disks: None,
-            outside: index == 1,
             restarts: index,
             restart_window_ms: 10_000,
             resources: Resources::of(&[unit, Kind::Port(8000 + index)].map(resource)).expect("two fit"),
@@ -62,7 +61,7 @@ pub fn request(input: &mut Input<'_>) -> ServiceRequest {
 
 pub fn directives(input: &mut Input<'_>) -> Directives {
     let mut directives = Directives::NONE;
-    directives.set(service(input), Directive { owner: node(input), ..Directive::NONE });
+    directives.set(service(input), Directive { moved_to: node(input), ..Directive::NONE });
     while let Some(by) = node(input) {
         directives.amend(by, request(input));
     }

@@ -3,9 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use quorate::config::{Cluster, Watchdog};
-
-use crate::support::lab::{Lab, tolerate_stalls};
+use crate::support::lab::Lab;
 use crate::support::namespace::inside;
 use crate::support::process::{Agent, wait_until};
 
@@ -112,43 +110,4 @@ fn an_emulated_agent_writes_no_marker() {
     // Each emulated start has a boot id of its own, so its markers would pile up.
     let files = fs::read_dir("/run/quorate").unwrap().map(|file| file.unwrap().path().display().to_string());
     assert_eq!(files.filter(|file| file.contains("/gate-")).collect::<Vec<_>>(), [marker()]);
-}
-
-#[test]
-fn no_agent_starts_without_the_watchdog_that_would_fence_it() {
-    if !inside(MACHINE) {
-        return;
-    }
-    let lab = Lab::new("unfit", 2, fence_by_watchdog);
-    // A file refuses the timeout, as some drivers do.
-    fs::write("/run/watchdog", "").unwrap();
-    for device in ["none", "/run/watchdog"] {
-        Agent::start(&mut agent(&lab, &["--watchdog", device])).wait_line("this machine has no suitable one");
-    }
-}
-
-fn fence_by_watchdog(cluster: &mut Cluster) {
-    cluster.fencing.watchdog = Some(Watchdog { timeout_s: 4, margin_ms: 1_000 });
-    (cluster.timing.io_timeout_ms, cluster.timing.fence_timeout_ms) = (3_000, 60_000);
-}
-
-#[test]
-fn a_node_without_a_lease_does_not_feed_its_watchdog() {
-    let lab = Lab::new("lease", 2, fence_by_watchdog);
-    let mut agents = lab.start_all();
-    // Without its peer and its quorum disk, node 1 cannot learn whether it was evicted.
-    fs::write(lab.dir.join("qdisk.img"), "").unwrap();
-    drop(agents.pop());
-    agents[0].wait_line("self-fence: the emulated watchdog was not fed");
-}
-
-/// The package asks this before it is removed.
-#[test]
-fn leave_can_refuse_what_would_end_in_a_reset() {
-    for (name, edit, exit) in [("keys", tolerate_stalls as fn(&mut Cluster), 0), ("dog", fence_by_watchdog, 1)] {
-        let lab = Lab::new(name, 2, edit);
-        let _agents = lab.start_all();
-        let (code, _, why) = lab.quorate(1, &["leave", "--dry-run", "--no-reset"]);
-        assert_eq!((code, why.contains("watchdog")), (Some(exit), exit == 1), "{why}");
-    }
 }

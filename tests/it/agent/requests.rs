@@ -8,13 +8,13 @@ use std::process::Command;
 
 use quorate::api::Exit;
 use quorate::cluster::Settings;
+use quorate::config::Cluster;
 use quorate::config::check::EXAMPLE_KEY;
-use quorate::config::{Cluster, Watchdog};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::lab::Lab;
+use crate::support::lab::{Lab, tolerate_stalls};
 use crate::support::namespace::inside;
-use crate::support::process::Agent;
+use crate::support::process::{Agent, wait_for};
 use crate::support::text::unwrapped;
 
 /// A user without permission to reset the machine.
@@ -127,14 +127,10 @@ fn a_requested_reset_is_recorded_before_it_happens() {
     assert_eq!(agent.child.wait().unwrap().code(), Some(Exit::SelfFence.code().into()));
 }
 
-/// No node can learn whether the watchdog of a machine without power has fired. The others would wait for the lease,
-/// which is longer than the deadline of this test.
+/// The target loses its keys, and a view orders a dead node to register again. No disk can prove that it will not.
 #[test]
-fn confirm_off_ends_the_wait_for_a_watchdog() {
-    let lab = Lab::new("vouched", 2, |cluster| {
-        cluster.fencing.watchdog = Some(Watchdog { timeout_s: 300, margin_ms: 7_000 });
-        cluster.timing.fence_timeout_ms = 400_000;
-    });
+fn confirm_off_ends_the_wait_for_a_late_register() {
+    let lab = Lab::new("vouched", 2, tolerate_stalls);
     let mut agents = lab.start_all();
     let confirm = || lab.quorate(1, &["confirm-off", "my-vm2", "--yes"]);
     let (code, _, why) = confirm();
@@ -143,7 +139,15 @@ fn confirm_off_ends_the_wait_for_a_watchdog() {
         "{code:?} {why}"
     );
     drop(agents.pop());
-    agents[0].wait_line("is on the quorum disk");
+    // The lock keeps a command in progress from writing the keys back.
+    let target = fs::File::open(lab.dir.join("data.img")).unwrap();
+    target.lock().unwrap();
+    fs::remove_file(lab.dir.join("data.img.pr")).unwrap();
+    target.unlock().unwrap();
+    wait_for("node 1 waits for the operator", || {
+        let (_, status, _) = lab.quorate(1, &["status", "--json"]);
+        if status.contains("late-register") { Ok(()) } else { Err(lab.events(1)) }
+    });
     let (code, _, reported) = confirm();
     assert_eq!((code, reported.as_str()), (Some(0), "Accepted. `fences` shows when fencing is complete.\n"));
     agents[0].wait_line("An operator requested `confirm-off my-vm2`.");

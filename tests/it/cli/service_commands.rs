@@ -28,7 +28,6 @@ const WEB: &str = r#"
 [[service]]
 name = "web"
 nodes = ["my-vm1", "my-vm2", "my-vm3"]
-outside = true
 [[service.resource]]
 kind = "program"
 program = "/bin/sh"
@@ -110,8 +109,8 @@ fn an_operator_uses_every_command() {
     new_configuration(&operator);
     failures(&operator);
 
-    // Node 3 cannot stop it and is reset. With `outside`, the service then waits for an operator.
-    operator.types("service restart web --force -y", 1, "confirm it with `take-over my-vm3`");
+    // Node 3 cannot stop it and is reset.
+    operator.types("service restart web --force -y", 0, "Service web is running on my-vm1");
     assert_eq!(agents[2].wait_end(), Some(86));
     assert!(
         agents[2].log.lines().any(|line| line.trim_end_matches('.').ends_with("service web cannot be stopped")),
@@ -119,12 +118,6 @@ fn an_operator_uses_every_command() {
         agents[2].log
     );
     operator.sets("my-vm3.runs", false);
-    operator.types("services", 0, "web waiting -").finds_it_on(&[]);
-    let without = Cluster { version: 9, services: Default::default(), ..operator.0.cluster.clone() };
-    let line = format!("config apply --yes {}", operator.0.write_config("next", &without));
-    operator.types(&line, 5, "Service web may still run on my-vm3");
-    operator.types("take-over my-vm3 -y", 0, "Accepted");
-    operator.waits_for("web runs after the take-over", |json| json["services"][0]["state"] == "running");
     operator.finds_it_on(&[1]);
 
     agents[1].child.kill().unwrap();

@@ -6,7 +6,7 @@ use quorate::agent::operator::event_log::EventLog;
 use quorate::api::Reply;
 use quorate::api::State::{self as Progress, Done, Failed, Waiting};
 use quorate::api::{Exit, socket};
-use quorate::base::directives::{Amendment, Directive, ServiceRequest, Verb};
+use quorate::base::directives::{Amendment, ServiceRequest, Verb};
 use quorate::base::service::{Failure, Fault, Obstacle, OnStuck, Operation, Plan, ServiceReport, State};
 use quorate::base::trace::Ring;
 use quorate::base::{NodeSet, ServiceId, View};
@@ -33,7 +33,6 @@ const WEB: &str = r#"
 [[service]]
 name = "web"
 nodes = ["my-vm1", "my-vm2", "my-vm3"]
-outside = true
 [[service.resource]]
 kind = "mount"
 device = "/dev/my-vg1/www"
@@ -130,7 +129,6 @@ impl World {
 
     fn owner_evicted(&mut self) -> &mut World {
         self.view().members = set(&[1, 3, 4, 5]);
-        self.view().directives.set(ServiceId::of("web"), Directive { owner: Some(node(2)), ..Directive::NONE });
         self.is(1, State::Stopped)
     }
 
@@ -180,7 +178,6 @@ fn every_situation_is_explained() {
                 "service stop wbe",
                 "service move web 9",
                 "service move web 4",
-                "take-over 2",
             ],
         ),
         (
@@ -231,11 +228,7 @@ fn every_situation_is_explained() {
             },
             &[],
         ),
-        (
-            "the owner was evicted",
-            World::owner_evicted,
-            &["may take-over 2", "take-over 2", "confirm-off 2", "replace-slot 2"],
-        ),
+        ("the owner was evicted", World::owner_evicted, &["confirm-off 2", "replace-slot 2"]),
         (
             "no quorum",
             |w| w.is(1, State::Stopped).is(2, State::Running).and(|w| w.status.quorate = false),
@@ -319,7 +312,7 @@ fn a_command_is_done_only_when_all_members_have_reached_its_goal() {
             },
             Waiting,
         ),
-        (start, |w| w.owner_evicted().agreed(Verb::Start, None), Failed),
+        (start, |w| w.owner_evicted().agreed(Verb::Start, None), Waiting),
         (go, |w| moving(w).is(1, State::Running), Waiting),
         (go, |w| moving(w).is(2, State::Running), Done),
         (go, |w| moving(w).unable(2, MISSING).is(2, State::Unknown), Waiting),

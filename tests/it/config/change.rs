@@ -5,7 +5,6 @@ use quorate::base::{Key, NodeId};
 use quorate::cluster::Settings;
 use quorate::config::build::Loopback;
 use quorate::config::console::Password;
-use quorate::config::defaults::WATCHDOG;
 use quorate::config::{Cluster, DataDisk, Demand, Login, blob, change, secrets};
 
 fn node(id: u8) -> NodeId {
@@ -84,26 +83,6 @@ fn data_disks_keep_their_ids_and_one_of_them_stays() {
 }
 
 #[test]
-fn services_with_effects_outside_change_one_at_a_time() {
-    // A word is a name and a unit. A service whose name is a capital has `outside`.
-    let with = |services: &str| {
-        let mut text = std::fs::read_to_string("configs/five-node.toml").unwrap();
-        for (name, unit) in services.split(' ').map(|word| word.split_at(1)) {
-            text += &format!("[[service]]\nname = \"{name}\"\noutside = {}\n", name == name.to_uppercase());
-            text += &format!("[[service.resource]]\nkind = \"unit\"\nunit = \"u{unit}.service\"\n");
-        }
-        quorate::config::schema::text::cluster(&text).unwrap()
-    };
-    let is_allowed = |after| change::step(&with("A1 B2 c3 d4"), &with(after)).is_ok();
-    for after in ["X1 B2 c3 d4", "A5 B2 c3 d4", "A1 B2 X5 Y6", "A1 B2 x3 y4", "c3"] {
-        assert!(is_allowed(after), "{after}");
-    }
-    for after in ["X1 Y2", "X1", "B1 X2", "A2 B1", "A5 B2 X1", "B1"] {
-        assert!(!is_allowed(after), "{after}");
-    }
-}
-
-#[test]
 fn other_changes_are_accepted() {
     let before = cluster(3);
     let cases: [Edit; 8] = [
@@ -124,21 +103,6 @@ fn other_changes_are_accepted() {
         after.version += 1;
         edit(&mut after);
         assert_eq!(judged(&before, &after), (String::new(), true));
-    }
-}
-
-/// With watchdog fencing, every configured node counts for the renewal of a lease.
-#[test]
-fn nodes_cannot_change_where_watchdogs_fence() {
-    let mut before = cluster(3);
-    before.fencing.watchdog = Some(WATCHDOG);
-    let cases: [Edit; 3] =
-        [|new| new.nodes.truncate(2), |new| new.nodes[2].votes = 3, |new| new.timing.max_pause_ms += 100];
-    for edit in cases {
-        let mut after = before.clone();
-        after.version += 1;
-        edit(&mut after);
-        assert_eq!(judged(&before, &after), ("fencing.method".into(), false));
     }
 }
 
@@ -203,18 +167,4 @@ fn removing_a_node_names_the_votes_that_the_others_need() {
     after.qdisk.as_mut().unwrap().votes = 2;
     after.nodes.iter_mut().for_each(|node| node.votes = 2);
     assert_eq!(judged(&before, &after), (String::new(), true));
-}
-
-#[test]
-fn with_watchdogs_no_vote_may_change() {
-    let text = std::fs::read_to_string("configs/watchdog.toml").unwrap();
-    let mut before = quorate::config::schema::text::cluster(&text).unwrap();
-    let mut after = before.clone();
-    after.version += 1;
-    (before.nodes[0].votes, before.nodes[1].votes) = (2, 1);
-    for (votes, is_allowed) in [((2, 1), true), ((1, 2), false), ((1, 32), false)] {
-        (after.nodes[0].votes, after.nodes[1].votes) = votes;
-        let outcome = quorate::config::change::allowed(&before, &after, before.nodes[0].id);
-        assert_eq!(outcome.is_ok(), is_allowed, "{votes:?}");
-    }
 }

@@ -34,7 +34,7 @@ fn one_run_names_the_lines_of_33_mistakes_in_order() {
 #[test]
 fn one_damaged_line_is_one_mistake() {
     let mut wrong = String::new();
-    for name in ["two-node", "weighted", "watchdog", "gfs2", "web-service"] {
+    for name in ["two-node", "weighted", "gfs2", "web-service"] {
         let whole = example(name);
         let lines: Vec<&str> = whole.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
         for (at, line) in lines.iter().enumerate() {

@@ -63,7 +63,6 @@ fn shipped_configurations_have_the_votes_in_their_comments() {
     assert_eq!(votes("two-node"), (2, 1, 3, 2));
     assert_eq!(votes("three-node-no-qdisk"), (3, 0, 3, 2));
     assert_eq!(votes("weighted"), (6, 5, 11, 6));
-    assert_eq!(votes("watchdog"), (3, 2, 5, 3));
     assert_eq!(votes("embedded"), (5, 4, 9, 5));
     assert_eq!(votes("sixteen-node"), (16, 15, 31, 16));
     assert_eq!(votes("two-data-disks"), (3, 2, 5, 3));

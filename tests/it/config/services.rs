@@ -14,7 +14,7 @@ use crate::support::text::unwrapped;
 
 const EVERY_KEY: &str = "[[service]]\nname = 'web'\nnodes = ['my-vm2', 'my-vm1']\nfailback = true\napart_from = \
     ['db']\n\
-    outside = true\nrestarts = 0\nrestart_window_ms = 5000\nresource = [{ kind = 'lvm', group = 'g' },\
+    restarts = 0\nrestart_window_ms = 5000\nresource = [{ kind = 'lvm', group = 'g' },\
     { kind = 'mount', device = '/dev/g/w', directory = '/w', type = 'xfs', options = 'ro', remove = ['a/b', 'c'] },\
     { kind = 'address', address = 'fd00::50/64', interface = 'eth1' }, { kind = 'unit', unit = 'a@b.service' },\
     { kind = 'agent', agent = 'p:t', parameters = ['a=\"b c\"', 'd='] }, { kind = 'port', port = 80, stop_ms = 700 }]\n\

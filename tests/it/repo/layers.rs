@@ -228,8 +228,7 @@ fn the_core_keeps_its_borders() {
 
 #[test]
 fn no_part_of_the_state_names_another() {
-    let parts =
-        ["Acceptor", "Configs", "Departures", "Disks", "Lease", "Member", "Peers", "Proposer", "Qdisk", "Startup"];
+    let parts = ["Acceptor", "Configs", "Departures", "Disks", "Member", "Peers", "Proposer", "Qdisk", "Startup"];
     for (path, code) in code_of("cluster/state").iter().filter(|(path, _)| path != "cluster/state/mod.rs") {
         let is_own = |part: &str| path.starts_with(&format!("cluster/state/{}", part.to_lowercase()));
         for import in imports(code) {

@@ -47,7 +47,6 @@ pub fn service(resources: &[Resource]) -> Service {
         apart_from: Default::default(),
         prefer_apart_from: Default::default(),
         disks: None,
-        outside: false,
         restarts: 9,
         restart_window_ms: LONG_MS,
         resources: Resources::of(resources).unwrap(),
@@ -239,7 +238,7 @@ stop) [ ! -e /run/$QUORATE_SELF.pid ] || { kill $(cat /run/$QUORATE_SELF.pid); r
 status) [ -e /run/$QUORATE_SELF.pid ] || exit 3;;
 esac"#;
 
-fn a_script_breaks_on_the_owner(outside: bool) {
+fn a_script_breaks_on_the_owner() {
     script("/run/init", FRAGILE);
     let daemons = [1, 2].map(|node| format!("daemon-{}-{node}", std::process::id()));
     for (node, daemon) in (1..).zip(&daemons) {
@@ -248,7 +247,7 @@ fn a_script_breaks_on_the_owner(outside: bool) {
     let lab = Lab::new("resources", 2, |cluster| {
         tolerate_stalls(cluster);
         let nodes = cluster.nodes.iter().map(|node| node.id).collect();
-        configure(cluster, &Service { nodes, outside, ..service(&[resource(Kind::Program(text("/run/init")))]) });
+        configure(cluster, &Service { nodes, ..service(&[resource(Kind::Program(text("/run/init")))]) });
     });
     let mut agents = lab.start_all();
     let counts = || daemons.each_ref().map(|daemon| count_processes(daemon));
@@ -262,12 +261,7 @@ fn a_script_breaks_on_the_owner(outside: bool) {
 
 #[test]
 fn a_service_whose_script_breaks_moves_without_its_daemon() {
-    isolated(|| a_script_breaks_on_the_owner(false));
-}
-
-#[test]
-fn so_does_one_with_effects_outside() {
-    isolated(|| a_script_breaks_on_the_owner(true));
+    isolated(a_script_breaks_on_the_owner);
 }
 
 #[test]

@@ -418,10 +418,6 @@ fn a_script_without_its_file_system_leaves_the_proof_to_the_mount() {
         assert!(rig.expect(Stop, Failed(Exit(4))).starts_with("ended the fsfreeze of /run/www"));
         sh("umount /run/www");
         rig.expect(Stop, Done);
-        rig.task.outside = true;
-        rig.expect(Stop, Done);
-        rig.assume(true);
-        rig.expect(Stop, Failed(Exit(4)));
     });
 }
 

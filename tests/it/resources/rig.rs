@@ -146,7 +146,6 @@ impl Rig {
             requires_a_mount: false,
             memory: Memory::default(),
             trust_stop: false,
-            outside: false,
             check_ms: 5_000,
             limit_ms: 0,
             exclusive: false,

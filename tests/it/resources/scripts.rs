@@ -144,7 +144,6 @@ fn a_stray_that_outlives_a_successful_stop_is_left_alone_unless_it_could_do_harm
             (0, (|_| ()) as fn(&mut Rig), Done),
             (1, |_| (), Failed(Exit(1))),
             (0, |rig| rig.task.exclusive = true, Failed(Busy)),
-            (0, |rig| rig.task.outside = true, Failed(Busy)),
             (0, |rig| _ = rig.expect(Start, Done), Failed(Busy)),
         ] {
             script("/run/init", &format!("[ $1 != stop ] || exit {stop_code}"));

@@ -369,14 +369,8 @@ fn a_cgroup_that_is_out_of_sight_is_not_empty() {
 fn a_start_that_fails_leaves_no_daemon() {
     isolated(|| {
         // Only a script that has ended by itself has said that it started nothing.
-        let cases = [
-            ("exit 1", 1, false, Done),
-            ("exit 1", 1, true, Failed(Exit(2))),
-            ("kill -9 $$", 137, false, Failed(Exit(2))),
-        ];
-        for (end, code, outside, want) in cases {
-            let mut daemon = Daemon::new("web");
-            daemon.rig.task.outside = outside;
+        for (end, code, want) in [("exit 1", 1, Done), ("kill -9 $$", 137, Failed(Exit(2)))] {
+            let daemon = Daemon::new("web");
             daemon.on("start", &format!("{DETACH} {end}")).break_script();
             daemon.rig.expect(Start, Failed(Exit(code)));
             daemon.wait_running();

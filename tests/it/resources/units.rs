@@ -176,15 +176,14 @@ fn a_unit_whose_daemon_may_be_elsewhere_is_not_stopped_by_a_stop_command_that_fa
 }
 
 #[test]
-fn a_failed_start_of_such_a_unit_may_have_left_a_daemon_that_no_mount_stops() {
+fn such_a_unit_may_have_left_a_daemon_unless_its_start_has_failed() {
     isolated(|| {
         let mut rig = web();
         sh("printf 'RemainAfterExit=yes\\nActiveState=failed\\n' >/run/web.service.more");
-        for (outside, stop) in [(false, Done), (true, Failed(Busy))] {
-            rig.task.outside = outside;
-            rig.expect(Start, Failed(NotRunning));
-            rig.expect(Stop, stop);
-        }
+        rig.expect(Start, Failed(NotRunning));
+        rig.expect(Stop, Done);
+        rig.assume(true);
+        rig.expect(Stop, Failed(Busy));
         // With `service forget` the operator says that there is none.
         rig.task.is_forgotten = true;
         rig.expect(Stop, Done);

@@ -124,7 +124,6 @@ pub fn active() -> Status {
         quorate: true,
         flags: NodeFlags::WARM,
         score: 2,
-        renewed_ms_ago: None,
         waiting_for: Waiting::Nothing,
         alarms: Default::default(),
         nodes,

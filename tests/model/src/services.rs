@@ -112,7 +112,6 @@ pub struct World {
     machines: Vec<Rc<Machine>>,
     /// The latest committed view.
     view: View,
-    outside: bool,
     /// A check is always due, and may fail. No node is reset for a service that has passed none.
     has_checks: bool,
     budget: Budget,
@@ -125,29 +124,18 @@ pub struct World {
 pub fn scenarios() -> Vec<Scenario<World>> {
     let none = Budget::default();
     let view = Budget { views: 1, ..none };
-    let scenario = |name, nodes, outside, budget| Scenario {
-        name,
-        first: World::new(nodes, outside, budget),
-        bounds: (),
-        states: 3_000_000,
-    };
+    let scenario =
+        |name, nodes, budget| Scenario { name, first: World::new(nodes, budget), bounds: (), states: 3_000_000 };
     vec![
-        scenario("service: 2, two views, a reboot", 2, false, Budget { views: 2, boots: 1, ..none }),
-        scenario("service: 2, outside", 2, true, Budget { boots: 1, ..view }),
-        scenario("service: 2, a move", 2, false, Budget { requests: &[Verb::Move], ..view }),
-        scenario("service: 2, a move with outside", 2, true, Budget { requests: &[Verb::Move], ..view }),
-        scenario("service: 2, stop", 2, false, Budget { requests: &[Verb::Stop], boots: 1, ..view }),
-        scenario("service: 2, freeze", 2, false, Budget { requests: &[Verb::Freeze], ..view }),
-        scenario("service: 2, renamed", 2, false, Budget { renames: 1, ..view }),
-        scenario("service: 2, failed starts, stops", 2, false, Budget { failures: 4, boots: 1, ..none }),
-        scenario("service: 2, a disk fault", 2, false, Budget { disk_faults: 1, boots: 1, ..view }),
-        scenario(
-            "service: 2, a disk fault, a move",
-            2,
-            false,
-            Budget { disk_faults: 1, requests: &[Verb::Move], ..none },
-        ),
-        scenario("service: 3, a new view", 3, false, view),
+        scenario("service: 2, two views, a reboot", 2, Budget { views: 2, boots: 1, ..none }),
+        scenario("service: 2, a move", 2, Budget { requests: &[Verb::Move], ..view }),
+        scenario("service: 2, stop", 2, Budget { requests: &[Verb::Stop], boots: 1, ..view }),
+        scenario("service: 2, freeze", 2, Budget { requests: &[Verb::Freeze], ..view }),
+        scenario("service: 2, renamed", 2, Budget { renames: 1, ..view }),
+        scenario("service: 2, failed starts, stops", 2, Budget { failures: 4, boots: 1, ..none }),
+        scenario("service: 2, a disk fault", 2, Budget { disk_faults: 1, boots: 1, ..view }),
+        scenario("service: 2, a disk fault, a move", 2, Budget { disk_faults: 1, requests: &[Verb::Move], ..none }),
+        scenario("service: 3, a new view", 3, view),
     ]
 }
 
@@ -156,7 +144,7 @@ fn id(index: usize) -> NodeId {
 }
 
 impl World {
-    fn new(nodes: usize, outside: bool, budget: Budget) -> World {
+    fn new(nodes: usize, budget: Budget) -> World {
         let view = View {
             id: ViewId { term: Term { node: Some(id(0)), ..Term::ZERO }, sequence: 1 },
             members: (0..nodes).map(id).collect(),
@@ -173,8 +161,7 @@ impl World {
             directives: Directives::NONE,
         };
         let machines = (0..nodes).map(|_| Rc::default()).collect();
-        let mut world =
-            World { machines, view, outside, has_checks: budget.failures > 0, budget, resets: 0, asked: None };
+        let mut world = World { machines, view, has_checks: budget.failures > 0, budget, resets: 0, asked: None };
         // Every node knows that the first view is active, and has probed. None has heard of the others.
         for step in
             (0..nodes).map(Step::Learn).chain((0..nodes).flat_map(|node| [Step::Learn(node), Step::Finish(node, true)]))
@@ -206,7 +193,6 @@ impl World {
             apart_from: Default::default(),
             prefer_apart_from: Default::default(),
             disks: DiskSet::ALL,
-            outside: self.outside,
             restarts: 0,
             restart_window_ms: 1,
             resources: [resource].into_iter().collect(),
@@ -310,7 +296,7 @@ impl World {
     }
 
     fn check(&self) -> Result<(), String> {
-        let counting = || self.machines.iter().filter(|machine| self.outside || !machine.fenced);
+        let counting = || self.machines.iter().filter(|machine| !machine.fenced);
         let doing = |operation| counting().any(|machine| machine.resource.operation == Some(operation));
         let writers = counting().filter(|machine| machine.resource.active || machine.has_stray_writes);
         let broken = match self.asked {
@@ -423,7 +409,6 @@ impl Model for World {
         let is_untried = reports().all(|report| report.record == quorate::base::service::Record::Untried);
         let explained = flags.contains(Flags::FROZEN)
             || ((flags.contains(Flags::RESET_USED) || is_untried) && !overview.stuck().is_empty())
-            || overview.awaited(0).is_some()
             || all_fail;
         let as_wanted = match flags.contains(Flags::STOPPED) {
             true => overview.holders(0).is_empty(),

@@ -312,18 +312,6 @@ impl Fault {
         self >= Fault::FenceByHand
     }
 
-    /// Whether the fault may occur with watchdog fencing. There are no reservations to disturb there, and
-    /// docs/internals/protocol/watchdog.md excludes restores from a snapshot, pauses that stop the watchdog as well,
-    /// clocks that jump, and a quorum disk that lies.
-    pub(crate) fn watchdogs_bear_it(self) -> bool {
-        let of_reservations =
-            matches!(self, Fault::TargetReset | Fault::ForeignKey | Fault::ReservationReleased | Fault::Attention);
-        let excluded = matches!(self, Fault::PauseUnnoticed | Fault::Snapshot | Fault::ClockJump);
-        let elsewhere =
-            self.of_targets() || self.of_arbitration() || self.of_accidents() || self == Fault::TargetRollBack;
-        !of_reservations && !excluded && !elsewhere && !self.lies()
-    }
-
     /// Whether the fault may erase slots of the qdisk.
     pub(crate) fn loses_slots(self) -> bool {
         matches!(

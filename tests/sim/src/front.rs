@@ -63,9 +63,6 @@ struct Arguments {
     /// check only what protects data: nodes may be reset, and need not come back
     #[argh(switch)]
     only_safety: bool,
-    /// fence by watchdog in every world (by default in one of six)
-    #[argh(switch)]
-    watchdog: bool,
     /// number of nodes, 2 to 64, instead of the seed's choice
     #[argh(option)]
     nodes: Option<u8>,
@@ -141,8 +138,8 @@ pub fn command(name: &str, args: &[&str]) -> ExitCode {
         return ExitCode::from(2);
     }
     let adds_faults = arguments.faults.is_some() || arguments.seconds.is_some() || arguments.applies;
-    if arguments.accident.is_some() && (adds_faults || arguments.watchdog) {
-        note(format_args!("sim: --accident excludes --faults, --for, --applies and --watchdog"));
+    if arguments.accident.is_some() && adds_faults {
+        note(format_args!("sim: --accident excludes --faults, --for and --applies"));
         return ExitCode::from(2);
     }
     let work = || match arguments.seed {
@@ -171,7 +168,6 @@ impl Arguments {
             chance: self.chance,
             only_safety: self.only_safety,
             accident: self.accident,
-            watchdog: self.watchdog,
             nodes: self.nodes,
             disks: self.disks,
             spare_disks: self.spare_disks,
@@ -228,8 +224,8 @@ fn many(name: &str, arguments: &Arguments) -> bool {
         }
     };
     on_all_threads(arguments, work);
-    let Arguments { watchdog, services, only_safety, .. } = *arguments;
-    let every_world = Overrides { watchdog, services, only_safety, ..Overrides::default() };
+    let Arguments { services, only_safety, .. } = *arguments;
+    let every_world = Overrides { services, only_safety, ..Overrides::default() };
     let mut sums = sums.into_inner().expect("no thread died");
     sums.failed.sort_unstable();
     print_sums(&sums, begun.elapsed().as_secs_f64(), arguments.json);
@@ -329,7 +325,7 @@ mod tests {
     /// The replay command of a failing run creates the same world.
     #[test]
     fn the_replay_command_repeats_every_override() {
-        let given = "--chance 7 --only-safety --accident copy --watchdog --target lio --paths 2 --applies --services \
+        let given = "--chance 7 --only-safety --accident copy --target lio --paths 2 --applies --services \
             --nodes 3 --disks 2 --spare-disks 1 --lockspaces 1 --same-lun --faults crash,qdisk-hang-all --for 60 \
                      --without stale-keys,votes";
         let args: Vec<&str> = given.split_whitespace().collect();

@@ -3,15 +3,12 @@
 pub use crate::fault::{Accident, DeadStop, Fault};
 use quorate::config::build::LAB_TIMING;
 use quorate::config::defaults::{ABORT_MS, DRAIN_MS};
-use quorate::config::{TIMING, Timing, Watchdog};
+use quorate::config::{TIMING, Timing};
 use quorate::scsi::target::Personality;
 
 use crate::queue::{MS, Micros, S};
 use crate::rng::Rng;
 
-/// Selects the seeds whose nodes are fenced by watchdogs, and their parameters. The constant was chosen so that none of
-/// the saved seeds is among them.
-const WATCHDOG_STREAM: u64 = 0x5157_4f52_4d00_0056;
 /// Selects the seeds whose configuration changes.
 const APPLIES_STREAM: u64 = 0x5157_4f52_4d00_0059;
 /// Selects the seeds whose disks behave as on Hyper-V or Azure.
@@ -31,8 +28,6 @@ const STORAGE_STREAM: u64 = 0x5157_4f52_4d00_0060;
 const TIMING_STREAM: u64 = 0x5157_4f52_4d00_0061;
 /// Selects the seeds whose data disks come and go.
 const GROWTH_STREAM: u64 = 0x5157_4f52_4d00_0062;
-/// Two clocks that are off by this much in opposite directions differ by just under 2 %, which the margins allow for.
-const DRIFT_PPM_MAX: u64 = 9_900;
 
 /// The options of one run. `Options::draw` derives them from a seed; tests set their own.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,11 +60,8 @@ pub struct Options {
     pub shares_lun: bool,
     /// Without a qdisk, the first view needs all nodes.
     pub wait_for_all: bool,
-    /// The timing of the nodes. With watchdog fencing, `fence_timeout_ms` is raised.
+    /// The timing of the nodes.
     pub timing: Timing,
-    /// Watchdogs fence, and the data disks support no reservations. A pause then stops only the agent; kernel and
-    /// watchdog keep running.
-    pub watchdog: Option<Watchdog>,
     /// Keys of earlier incarnations are on the data disks, and one of them holds the reservation.
     pub stale_keys: bool,
     /// Targets keep registrations across a power loss.
@@ -171,7 +163,6 @@ impl Options {
             shares_lun: false,
             wait_for_all: false,
             timing: LAB_TIMING,
-            watchdog: None,
             stale_keys: false,
             target_persists: true,
             target_aborts: true,
@@ -212,15 +203,6 @@ impl Options {
         }
     }
 
-    /// The same with watchdogs in place of reservations.
-    pub fn calm_with_watchdogs(nodes: u8) -> Options {
-        Options {
-            watchdog: Some(Watchdog { timeout_s: 10, margin_ms: 3_000 }),
-            app_every: 50 * MS,
-            ..Options::calm(nodes, true)
-        }
-    }
-
     /// These options on another platform, with the abilities that it really has.
     pub fn on(self, personality: Personality) -> Options {
         let target_aborts = !matches!(personality, Personality::Tgt | Personality::Azure | Personality::Hyperdisk);
@@ -235,7 +217,6 @@ impl Options {
     /// Whether the fault can have an effect in this world.
     pub(crate) fn can_have(&self, fault: Fault) -> bool {
         match fault {
-            _ if self.watchdog.is_some() && !fault.watchdogs_bear_it() => false,
             _ if fault.of_paths() => self.paths > 1,
             // The snapshot of a machine does not include the state of its paths.
             Fault::Snapshot => self.paths == 1,
@@ -258,14 +239,8 @@ impl Options {
     /// Draws the options of a seed. As in swarm testing, each seed enables a random subset of the faults, so that no
     /// fault can mask another in all of them.
     pub fn draw(seed: u64) -> Options {
-        Options::draw_fenced(seed, Rng::new(seed ^ WATCHDOG_STREAM).below(6) == 0)
-    }
-
-    /// Draws the options of a seed with this method of fencing.
-    pub(crate) fn draw_fenced(seed: u64, fenced_by_watchdog: bool) -> Options {
         // Each group of options has a random stream of its own, so that a change to one leaves the others as they are.
-        let draw = if fenced_by_watchdog { Options::draw_with_watchdogs } else { Options::draw_with_reservations };
-        let mut options = draw(seed);
+        let mut options = Options::draw_cluster(seed);
         options.lockspaces = Rng::new(seed ^ LOCKS_STREAM).pick(&[0, 1, 1, 2]);
         if Rng::new(seed ^ SERVICES_STREAM).below(3) == 0 {
             options.services = Options::draw_services(seed);
@@ -274,7 +249,7 @@ impl Options {
         if operators.below(3) == 0 {
             options.faults.extend(Fault::ALL.into_iter().filter(|fault| fault.of_operators()));
         }
-        if options.watchdog.is_none() && Rng::new(seed ^ SWITCH_STREAM).below(4) == 0 {
+        if Rng::new(seed ^ SWITCH_STREAM).below(4) == 0 {
             options.faults.extend(Fault::ALL.into_iter().filter(|fault| fault.of_accidents()));
         }
         let needs_memory =
@@ -287,13 +262,11 @@ impl Options {
             options.faults.retain(|fault| *fault != Fault::NewImage);
         }
         options.draw_timing();
-        if options.watchdog.is_none() {
-            options.draw_storage();
-        }
+        options.draw_storage();
         let mut rng = Rng::new(!seed ^ LOCKS_STREAM);
         options.faults.extend([Fault::Withdrawal, Fault::MountKilled].into_iter().filter(|_| rng.below(4) == 0));
         let mut rng = Rng::new(seed ^ GROWTH_STREAM);
-        if options.applies && options.watchdog.is_none() && options.nodes <= 7 && rng.coin() {
+        if options.applies && options.nodes <= 7 && rng.coin() {
             options.add_spare_disks(rng.pick(&[1, 1, 2]));
         }
         options.drop_impossible_faults();
@@ -321,10 +294,10 @@ impl Options {
         let mut rng = Rng::new(self.seed ^ TIMING_STREAM);
         let (max_pause_ms, max_learned_pause_ms) = (900, rng.coin().then_some(4000));
         let (disk_interval_ms, io_timeout_ms) = (rng.pick(&[250, 1000]), rng.pick(&[3000, 8000]));
-        self.timing = match (rng.below(8), self.watchdog) {
-            (0 | 1, watchdog) if watchdog.is_none_or(|watchdog| watchdog.timeout_s >= 10) => TIMING,
-            (2 | 3, None) => Timing { max_pause_ms, max_learned_pause_ms, heartbeat_ms: 150, ..LAB_TIMING },
-            (4, None) => Timing { disk_interval_ms, io_timeout_ms, fence_timeout_ms: 2 * io_timeout_ms, ..LAB_TIMING },
+        self.timing = match rng.below(8) {
+            0 | 1 => TIMING,
+            2 | 3 => Timing { max_pause_ms, max_learned_pause_ms, heartbeat_ms: 150, ..LAB_TIMING },
+            4 => Timing { disk_interval_ms, io_timeout_ms, fence_timeout_ms: 2 * io_timeout_ms, ..LAB_TIMING },
             _ => LAB_TIMING,
         };
         assert_eq!(self.timing.check(), Ok(()));
@@ -409,35 +382,7 @@ impl Options {
         }
     }
 
-    /// The world of this seed, adapted to fencing by watchdog.
-    fn draw_with_watchdogs(seed: u64) -> Options {
-        let mut rng = Rng::new(seed ^ WATCHDOG_STREAM ^ 1);
-        let mut options = Options::draw_with_reservations(seed);
-        options.qdisk = true;
-        options.wait_for_all = false;
-        options.stale_keys = false;
-        // `split_bound` does not account for a watchdog lease.
-        options.last_split = false;
-        options.watchdog =
-            Some(Watchdog { timeout_s: rng.pick(&[7, 10, 10, 15]), margin_ms: rng.pick(&[1_000, 3_000, 3_000]) });
-        // With few qdisk votes, a view can be committed without the qdisk although a node is missing.
-        options.qdisk_votes = rng.pick(&[None, None, Some(1)]);
-        options.drift_ppm = rng.pick(&[0, 1_000, DRIFT_PPM_MAX, DRIFT_PPM_MAX]);
-        // Leave time for a lease to expire between two faults.
-        options.fault_every = options.fault_every.max(2 * S);
-        options.faults_for += 30 * S;
-        options.heal_within = 150 * S;
-        let memory_lost = options.no_wall_clock || options.votes.contains(&0);
-        for fault in Fault::ALL.into_iter().filter(|fault| fault.needs_qdisk() && !fault.lies()) {
-            let wanted = rng.below(3) == 0 && !(memory_lost && fault.loses_slots());
-            if wanted && !options.faults.contains(&fault) {
-                options.faults.push(fault);
-            }
-        }
-        options
-    }
-
-    fn draw_with_reservations(seed: u64) -> Options {
+    fn draw_cluster(seed: u64) -> Options {
         let mut rng = Rng::new(seed ^ 0x5157_4f52_4d00_0001);
         // Options of targets have their own random stream, so that they do not change the rest of a seed's world.
         let mut targets = Rng::new(seed ^ 0x5157_4f52_4d00_0002);

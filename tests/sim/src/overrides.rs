@@ -67,8 +67,6 @@ pub struct Overrides {
     pub only_safety: bool,
     /// Play this accident in a healthy world.
     pub accident: Option<Accident>,
-    /// Fence by watchdog.
-    pub watchdog: bool,
     /// The number of nodes.
     pub nodes: Option<u8>,
     /// The number of data disks.
@@ -100,8 +98,6 @@ impl Overrides {
     pub fn options(&self, seed: u64) -> Options {
         let mut options = match self.accident {
             Some(accident) => Options::draw_for_accident(seed, accident),
-            None if self.watchdog => Options::draw_fenced(seed, true),
-            None if self.spare_disks.is_some() => Options::draw_fenced(seed, false),
             None => Options::draw(seed),
         };
         options.seed = self.chance.unwrap_or(seed);
@@ -122,10 +118,10 @@ impl Overrides {
             options.faults.retain(|fault| !fault.of_paths());
             options.faults.extend(Fault::ALL.into_iter().filter(|fault| fault.of_paths()));
         }
-        if options.personality.is_nvme() || options.watchdog.is_some() || options.nodes > 7 {
+        if options.personality.is_nvme() || options.nodes > 7 {
             options.paths = 1;
         }
-        if let Some(count) = self.spare_disks.filter(|_| options.watchdog.is_none()) {
+        if let Some(count) = self.spare_disks {
             options.add_spare_disks(count);
         }
         options.applies |= self.applies;
@@ -161,9 +157,6 @@ impl fmt::Display for Overrides {
         }
         if let Some(accident) = self.accident {
             write!(f, " --accident {}", fault_name(accident))?;
-        }
-        if self.watchdog {
-            write!(f, " --watchdog")?;
         }
         if let Some(target) = self.target {
             write!(f, " --target {}", target.name())?;

@@ -15,7 +15,7 @@ fn holds(world: Options) {
 /// Each of these seeds revealed a bug in the core.
 #[test]
 fn kept_seeds_hold() {
-    const KEPT: [(u64, &str); 18] = [
+    const KEPT: [(u64, &str); 17] = [
         (8, "a later history restarted its terms at zero, so they superseded no earlier term"),
         (607, "a joiner that did not yet hear its coordinator's echo proposed, and evicted it"),
         (315, "members fought over a live view and evicted each other, round after round"),
@@ -28,10 +28,6 @@ fn kept_seeds_hold() {
         (109, "a session renewed before the RESERVE made a node repeat its commands forever"),
         (164, "a session renewed before the RESERVE, with a gate that was still closed"),
         (1337, "the answers to 63 reports and 63 heartbeats needed more actions than a step may emit"),
-        (
-            8300000010000328,
-            "a path was redirected, then led back to the node's damaged slot, and the disk's votes counted",
-        ),
         (481944608, "a signed disk with a damaged header and a damaged slot was never used again"),
         (4004869, "a probe of the abort succeeded at last, and the target stayed refused"),
         (50002619, "with rare heartbeats the first peers behind a cut were lost before the others were in doubt"),
@@ -40,12 +36,6 @@ fn kept_seeds_hold() {
     ];
     // They were recorded without services.
     KEPT.iter().for_each(|(seed, _)| holds(Options { services: 0, ..Options::draw(*seed) }));
-}
-
-/// The path of the quorum disk led to a blank disk, whose only record was the slot that this node had just written.
-#[test]
-fn a_blank_disk_with_the_own_slot_is_not_the_quorum_disk() {
-    holds(Options { data_disks: 2, services: 0, ..Options::draw(8300000017000003) });
 }
 
 /// The header is forged in all. The first disk has slots of two disks; the second is new, and has one slot of three; on

@@ -39,7 +39,6 @@ const IN_VMS: &[(&str, Tier, &str)] = &[
     ("vm::smoke-on-tgt", Subject, "smoke --target tgt"),
     ("vm::five-on-nvmet", Subject, "five --target nvmet"),
     ("vm::same-lun", Subject, "same-lun"),
-    ("vm::watchdog", Subject, "watchdog"),
     ("vm::health", Subject, "health"),
     ("vm::input", Subject, "input"),
     ("vm::qdisk", Subject, "qdisk"),

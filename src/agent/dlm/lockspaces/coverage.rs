@@ -33,8 +33,8 @@ pub trait Devices {
     fn sees_all_data_disks(&self) -> bool;
 }
 
-/// The real devices, and the names of the data disks. `None` stands for all disks.
-pub struct DataDisks(Option<Vec<String>>);
+/// The real devices, and the names of the data disks.
+pub struct DataDisks(Vec<String>);
 
 impl Devices for DataDisks {
     fn find(&self, number: &str) -> Option<DeviceNode> {
@@ -50,7 +50,7 @@ impl Devices for DataDisks {
     }
 
     fn is_on_data_disks(&self, device: DeviceNode) -> bool {
-        self.0.as_ref().is_none_or(|names| resource::is_on_data_disks(device.as_str().as_ref(), names))
+        resource::is_on_data_disks(device.as_str().as_ref(), &self.0)
     }
 
     fn is_removed(&self, device: DeviceNode) -> bool {
@@ -59,7 +59,7 @@ impl Devices for DataDisks {
 
     fn sees_all_data_disks(&self) -> bool {
         let find = |name| boot::resolve_device(name).ok().flatten();
-        self.0.iter().flatten().all(|name| find(name).is_some_and(|path| resource::is_on_data_disks(&path, &[name])))
+        self.0.iter().all(|name| find(name).is_some_and(|path| resource::is_on_data_disks(&path, &[name])))
     }
 }
 
@@ -86,15 +86,14 @@ pub struct Coverage<D = DataDisks> {
 }
 
 impl Coverage {
-    /// If watchdogs fence, every disk is covered: a machine that was reset writes to none, listed or not.
     pub fn new(cluster: &Cluster) -> Coverage {
         let names = cluster.data.iter().map(|disk| disk.device.as_str().into()).collect();
-        Coverage::with(&cluster.name, DataDisks(cluster.fencing.watchdog.is_none().then_some(names)))
+        Coverage::with(&cluster.name, DataDisks(names))
     }
 
     /// Takes the names of other data disks, and has all file systems checked against them.
     pub fn cover(&mut self, names: Vec<String>) {
-        self.devices.0.iter_mut().for_each(|known| known.clone_from(&names));
+        self.devices = DataDisks(names);
         for (.., verdict) in &mut self.verdicts {
             if let Verdict::Admitted { layout, .. } = verdict {
                 *layout = 0;
@@ -194,17 +193,14 @@ fn check_again(devices: &impl Devices, verdict: &mut Verdict) -> Option<DeviceNo
 mod tests {
     use super::*;
     use crate::config::build::Loopback;
-    use crate::config::defaults::WATCHDOG;
 
     #[test]
-    fn only_fencing_by_reservations_depends_on_the_disk() {
+    fn a_missing_data_disk_covers_no_device() {
         let plan =
             Loopback { name: "a", id: 1, nodes: 2, first_port: 1, key: [7; 32], data: "/nonexistent", qdisk: None };
-        let mut cluster = plan.cluster().unwrap();
+        let cluster = plan.cluster().unwrap();
         let devices = Coverage::new(&cluster).devices;
         assert!(!devices.sees_all_data_disks() && !devices.is_on_data_disks(DeviceNode::of("/dev/null").unwrap()));
-        cluster.fencing.watchdog = Some(WATCHDOG);
-        assert!(Coverage::new(&cluster).devices.is_on_data_disks(DeviceNode::of("/dev/null").unwrap()));
     }
 
     #[test]
@@ -214,7 +210,7 @@ mod tests {
         }
         let (path, _open) = crate::drv::disk::claim::tests::loop_device("coverage");
         let device = DeviceNode::of(path.to_str().unwrap()).unwrap();
-        let mut coverage = Coverage::with("a", DataDisks(Some(vec![device.as_str().into()])));
+        let mut coverage = Coverage::with("a", DataDisks(vec![device.as_str().into()]));
         let admitted = Verdict::Admitted { device, layout: coverage.devices.layout(device), fenced: true };
         assert!(coverage.verdicts.push((LockspaceName::new("storage").unwrap(), 1, admitted)).is_ok());
         let mut is_unfenced_with = |names| {

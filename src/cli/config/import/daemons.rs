@@ -127,7 +127,10 @@ impl Import<'_> {
                 let (host, export) = (get("host")?, get("export").or(get("exportpath"))?);
                 let kind = get("fstype").unwrap_or("nfs");
                 let device = if kind == "cifs" { format!("//{host}/{export}") } else { format!("{host}:{export}") };
-                self.note_once("A netfs is not fenced; if its service writes to it, add outside = true.");
+                self.note_once(
+                    "A netfs is not fenced. If a service writes to a netfs, give the service a single entry in \
+                     `nodes`. Change that entry only when the old machine is off.",
+                );
                 self.agent(
                     "Filesystem",
                     &[

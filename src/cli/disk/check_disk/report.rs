@@ -26,7 +26,6 @@ impl Report {
     pub(in crate::cli) fn settings(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         let (usable, found) = (self.usable(), &self.found);
         let all = [
-            (!usable && found.passed > 0, "method = \"watchdog\"", "needs a quorum disk; unsafe if a VM is paused"),
             (usable && !found.abort, "abort = \"preferred\"", "each fence waits drain_ms for queued writes"),
             (usable && !found.persist, "persist = \"preferred\"", "a power loss of the target undoes fences"),
         ];
@@ -37,7 +36,9 @@ impl Report {
     pub fn verdict(&self) -> String {
         match (self.found.passed, TRIALS.get(self.found.passed)) {
             (0, Some(trial)) => format!("NOT usable as a shared disk. {}", trial.hint),
-            (_, Some(trial)) => format!("Reservations CANNOT fence on this disk. {}", trial.hint),
+            (_, Some(trial)) => {
+                format!("Reservations CANNOT fence on this disk, so quorate cannot use it. {}", trial.hint)
+            }
             _ if self.found.abort && self.found.persist => "Reservations can fence on this disk.".into(),
             _ => "Reservations can fence on this disk, with reduced protection.".into(),
         }
@@ -93,11 +94,13 @@ impl fmt::Display for Report {
             }
         }
         writeln!(out, "\nVerdict:   {}", self.verdict())?;
-        match (self.usable(), self.settings().next()) {
-            (true, None) => writeln!(out, "           The defaults of [fencing] suit it.")?,
-            (false, None) => {}
-            (_, Some(_)) => writeln!(out, "           As it is, it allows this configuration:\n\n[fencing]")?,
+        if !self.usable() {
+            return Ok(());
         }
+        if self.settings().next().is_none() {
+            return writeln!(out, "           The defaults of [fencing] suit it.");
+        }
+        writeln!(out, "           As it is, it allows this configuration:\n\n[fencing]")?;
         self.settings().try_for_each(|(line, why)| writeln!(out, "{line:23}# {why}"))
     }
 }

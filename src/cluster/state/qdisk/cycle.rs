@@ -64,7 +64,7 @@ impl Qdisk {
         }
         self.announce_repair(cx);
         if !self.own.repeat_write {
-            (self.own.sequence, self.own.sequence_ms) = (self.own.sequence + 1, cx.now_ms);
+            self.own.sequence += 1;
         }
         self.own.repeat_write = true;
         Some(self.begin(cx, InFlight::Slot(step.counters.slot_version), step))

@@ -52,8 +52,6 @@ struct OwnSlot {
     stored_version: u64,
     /// Sequence of the last write. Its parity selects the copy that is written.
     sequence: u64,
-    /// When that sequence was first used.
-    sequence_ms: u64,
     /// The last write has not succeeded. The next one uses the same sequence, and so the same copy, because the other
     /// copy still has the last promises that were stored.
     repeat_write: bool,
@@ -144,7 +142,6 @@ impl Qdisk {
                 access: Access::Unread,
                 stored_version: 0,
                 sequence: 0,
-                sequence_ms: now_ms,
                 repeat_write: false,
                 unread_write: false,
                 previous_incarnation: Incarnation::NONE,
@@ -262,9 +259,9 @@ impl Qdisk {
         self.own.previous_incarnation
     }
 
-    /// The sequence of the last write of this node's slot, and when it was first used.
-    pub fn sequence(&self) -> (u64, u64) {
-        (self.own.sequence, self.own.sequence_ms)
+    /// The sequence of the last write of this node's slot.
+    pub fn sequence(&self) -> u64 {
+        self.own.sequence
     }
 
     /// The version of this node's slot that is on the disk. `None` if answers need not wait for it: there is no quorum
@@ -345,11 +342,6 @@ impl Qdisk {
         (self.header.uuid, self.good_cycle, self.own.access) = (uuid, good_cycle, Access::Writable);
     }
 
-    /// Pretends that the read of a cycle is in flight as operation 1, and that its sequence was first used then.
-    pub fn pretend_read(&mut self, sequence_ms: u64) {
-        (self.in_flight, self.own.sequence_ms) = (Some((1, InFlight::Read(Some(1)), sequence_ms)), sequence_ms);
-    }
-
     /// Pretends that the disk was read once, at this time.
     pub fn pretend_reads(&mut self, at_ms: u64) {
         self.read_ms = Some((at_ms, at_ms));
@@ -358,11 +350,5 @@ impl Qdisk {
     /// Pretends that this slot was read.
     pub fn pretend_slot(&mut self, slot: &Slot) {
         self.slots.record(slot.node, slot, 0);
-    }
-
-    /// Pretends that the slot of this node has changed at that time.
-    pub fn pretend_change(&mut self, cx: &Cx, node: NodeId, at_ms: u64) {
-        let blank = Slot::blank(cx.settings.cluster, node);
-        (1..=2).for_each(|sequence| self.slots.record(node, &Slot { sequence, ..blank }, at_ms));
     }
 }

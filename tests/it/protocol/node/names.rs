@@ -67,7 +67,6 @@ impl Names {
             Trace::Activated(id, members) => format!("activated {}: {}", self.view(id), all(members)),
             Trace::Abandoned(id) => format!("abandons {}", self.view(id)),
             Trace::Evicting(victim, incarnation) => format!("evicts {}", self.incarnation(victim, incarnation)),
-            Trace::Announced { victims, .. } => format!("announced the eviction of {}", all(victims)),
             Trace::Preempted { key, .. } => format!("preempted the key of {}", self.key(key)),
             Trace::Proven(id) => format!("proved {}", self.view(id)),
             Trace::Draining(wait) => format!("waits {} ms for queued writes", wait.left_ms),
@@ -128,10 +127,6 @@ impl Names {
             Waiting::Drain(wait) => format!("queued writes, {} ms more", wait.left_ms),
             Waiting::LateRegister(victims) => format!("a late REGISTER of {}", all(victims)),
             Waiting::Abort(victims) => format!("the last writes of {}", all(victims)),
-            Waiting::Watchdogs { victims, left_ms: None } => {
-                format!("the announcement of the eviction of {}", all(victims))
-            }
-            Waiting::Watchdogs { victims, left_ms: Some(_) } => format!("the watchdog of {}", all(victims)),
             Waiting::EarlierKey { .. } => "another node to take over the reservation of its earlier key".into(),
             Waiting::Acks(nodes) => format!("acknowledgements of {}", all(nodes)),
             Waiting::Proof => "proof that only members can write".into(),

@@ -10,7 +10,6 @@ use quorate::cluster::trace::Trace;
 use quorate::cluster::{Event, Node, Settings};
 use quorate::config::Demand;
 use quorate::config::build::Loopback;
-use quorate::config::defaults::WATCHDOG;
 use quorate::disk::{DiskError, HeaderInfo, Image, SlotRead};
 use quorate::scsi::target::{Access, Personality, Target};
 use quorate::scsi::{PrCommand, PrError, PrOutcome};
@@ -134,11 +133,6 @@ impl World {
             ["foreign", "key"] => {
                 let command = PrCommand::Register { key: PrKey(0xbad), aptpl: false };
                 self.target.ask(99, command).unwrap();
-            }
-            // Watchdogs fence instead of reservations.
-            ["watchdogs"] => {
-                self.settings.fencing.watchdog = Some(WATCHDOG);
-                self.settings.data_disks = quorate::cluster::event::DiskList::first(0);
             }
             ["quorum", "disk", "on", "the", "data", "disk"] => self.settings.shares_lun = true,
             ["no", "clock"] => self.clockless = true,

@@ -236,7 +236,7 @@ impl Cluster {
     }
 
     /// Waits until exactly these nodes report the same active view with open gates, and exactly their keys are on
-    /// every data disk (none with watchdog fencing). Returns the time it took, and the view.
+    /// every data disk. Returns the time it took, and the view.
     pub fn wait_active(&mut self, members: &[u8]) -> Result<(Duration, View)> {
         let started = Instant::now();
         let what = format!("an active view of nodes {}", list(members));
@@ -258,14 +258,12 @@ impl Cluster {
             }
             agreed = Some(view);
         }
-        let reserves = self.config.fencing.watchdog.is_none();
         for disk in &self.data {
             let registrations = disk.registrations()?;
             let holder_in = registrations.holder().is_some_and(|holder| members.contains(&holder));
-            if reserves && (registrations.nodes() != members || !holder_in) {
+            if registrations.nodes() != members || !holder_in {
                 return Ok(None);
             }
-            ensure!(reserves || registrations.is_empty(), "there is a key on a data disk, despite watchdog fencing");
         }
         for &id in members {
             let status = self.agents[usize::from(id) - 1].socket.status()?;

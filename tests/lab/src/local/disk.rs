@@ -47,11 +47,6 @@ impl Registrations {
         self.keys.iter().map(|key| *key as u8).collect()
     }
 
-    /// Whether there are neither keys nor a reservation.
-    pub fn is_empty(&self) -> bool {
-        self.keys.is_empty() && self.held.is_none()
-    }
-
     /// The key that holds the reservation. Fails without one of the type Write Exclusive, Registrants Only.
     pub fn holder_key(&self) -> Result<u64> {
         let (key, kind) = self.held.context("there is no reservation")?;

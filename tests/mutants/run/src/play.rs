@@ -105,7 +105,7 @@ fn kill(mutant: &Mutant, test: Test) -> Option<Kill> {
 fn failing_checker(mutant: &Mutant, test: Test) -> Option<String> {
     match test {
         Test::Seed(seed) => {
-            let overrides = Overrides { watchdog: mutant.watchdog, applies: mutant.applies, ..Overrides::default() };
+            let overrides = Overrides { applies: mutant.applies, ..Overrides::default() };
             let options = Some(Options { services: 0, only_safety: mutant.random_policy, ..overrides.options(seed) })
                 // They take most of the time, and reveal nothing more.
                 .filter(|options| !options.is_large())?;
@@ -125,8 +125,7 @@ fn failing_checker(mutant: &Mutant, test: Test) -> Option<String> {
 fn passes_on_the_original(mutant: &Mutant, test: Test) -> bool {
     match test {
         Test::Seed(seed) => {
-            let overrides =
-                quorate_sim::Overrides { watchdog: mutant.watchdog, applies: mutant.applies, ..Default::default() };
+            let overrides = quorate_sim::Overrides { applies: mutant.applies, ..Default::default() };
             quorate_sim::run_caught(quorate_sim::Options { services: 0, ..overrides.options(seed) }).violation.is_none()
         }
         Test::Scenario(index) => catch_unwind(quorate_sim::directed::ALL[index].play).is_ok(),

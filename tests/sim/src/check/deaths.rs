@@ -9,6 +9,13 @@ use super::{Checker, IncarnationId};
 use crate::queue::Micros;
 
 impl Checker {
+    /// The machine of this incarnation was reset or switched off.
+    pub fn incarnation_ended(&mut self, who: IncarnationId) {
+        if let Some(entry) = self.incarnations.get_mut(&who) {
+            entry.ended = true;
+        }
+    }
+
     /// A node fences itself. `key_there` tells for each disk whether the node's key is registered now, `key_ours`
     /// whether it is registered for the machine's current I_T nexus and lets it write.
     pub fn self_fenced(

@@ -10,7 +10,6 @@
 //! | `keys` | I3, I5, I6: registrations, preemptions and proofs |
 //! | `writes` | I4: writes that the data disks accept |
 //! | `disks` | DISKS: the disks that a machine uses, while some come or go |
-//! | `watchdogs` | I3, I4, I8 where watchdogs fence: who may write, who was reset |
 //! | `locks` | LOCKS: what kernels are told about lockspaces |
 //! | `wishes` | V6: the requests that bind a node; the other checkers of services are in `world::services` |
 //! | `deaths` | I8: why machines reset themselves |
@@ -31,7 +30,6 @@ mod lineage;
 mod locks;
 mod promises;
 mod views;
-mod watchdogs;
 mod wishes;
 mod writes;
 

@@ -346,7 +346,6 @@ impl Checker {
         }
         (known.view, known.active) = (*view, Some(now));
         self.active.push((now, view.id));
-        self.check_watchdogs(now, view);
     }
 
     /// A read of the qdisk that began at `began` returned these slots to a node. The node's own slot was on the disk

@@ -19,9 +19,6 @@ pub struct Write {
 impl Checker {
     /// A data disk accepted a write.
     pub fn write_accepted(&mut self, now: Micros, disk: u8, write: &Write) {
-        if self.settings.fencing.watchdog.is_some() {
-            self.check_running_machine(now, disk, write);
-        }
         // Nobody is fenced on a disk that was given up: see `write_issued`.
         if self.dropped_by(disk).is_some() {
             return;
@@ -57,7 +54,7 @@ impl Checker {
 
     /// A superseded coordinator may announce an activation after a newer view was activated. All nodes ignore it, so it
     /// does not bar members of the newer view from writing.
-    pub(super) fn readmitted(&self, position: usize, who: IncarnationId) -> bool {
+    fn readmitted(&self, position: usize, who: IncarnationId) -> bool {
         let late = &self.views[&self.active[position].1];
         self.active[..position].iter().any(|(_, other)| {
             let other = &self.views[other];

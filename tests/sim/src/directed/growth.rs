@@ -438,7 +438,7 @@ pub(super) fn g5_all_nodes_restart_in_turn_without_a_wait() {
 }
 
 /// A write that the kernel has given up may still arrive, and the target would take it for one of the next incarnation.
-pub(super) fn g5_disk_fault_or_watchdog_needs_a_reboot() {
+pub(super) fn g5_disk_fault_needs_a_reboot() {
     let (mut world, _, others) = all_in(Options::calm(3, true));
     world.unplug_disk(others[0], 0, true);
     wait(&mut world, 2 * S);
@@ -446,6 +446,4 @@ pub(super) fn g5_disk_fault_or_watchdog_needs_a_reboot() {
     wait(&mut world, 2 * S);
     restart(&mut world, others[0]);
     assert_eq!(world.counters.boots, 4);
-    let (world, leader, _) = all_in(Options::calm_with_watchdogs(3));
-    assert_eq!(world.status_of(leader).unwrap().needs_reboot, Some(NeedsReboot::Watchdog));
 }

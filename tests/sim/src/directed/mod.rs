@@ -44,7 +44,6 @@ mod slots;
 mod strangers;
 mod strays;
 mod taints;
-mod watchdog;
 
 use arbitration::*;
 use configurations::*;
@@ -77,7 +76,6 @@ use slots::*;
 use strangers::*;
 use strays::*;
 use taints::*;
-use watchdog::*;
 
 /// A directed scenario.
 pub struct Scenario {

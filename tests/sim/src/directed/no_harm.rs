@@ -90,14 +90,22 @@ pub(super) fn s3_restart_keeps_its_node_from_a_reset() {
     expect_resets(&mut world, 0);
 }
 
-/// S3: a service with `outside` has left the node long before a slow one has.
-pub(super) fn s3_eviction_outlasts_a_change_of_owner() {
-    let third = ServiceSpec { outside: true, nodes: web(&[2, 3]).nodes, ..service_spec(ServiceId(9), 18..20) };
+/// S3: the move of a third service expires while a slow one leaves the node. No view may record that before the reset.
+pub(super) fn s3_eviction_outlasts_a_change_of_a_directive() {
+    let (service, daemon) = (ServiceId(9), 18);
+    let mut third = ServiceSpec { restarts: 0, nodes: web(&[1, 3]).nodes, ..service_spec(service, daemon..daemon + 1) };
+    third.resources[0].check_ms = 200;
     let mut world = running(&[web(&[2, 3]), db(&[2, 3]), third]);
+    carry_out(&mut world, ServiceRequest { service, ..request(Verb::Move, 1) });
     world.add_defect(Defect::Slow, set(&[2]), DB_DAEMON, FOREVER);
     wedge(&mut world);
+    reach(&mut world, "the slow service begins to leave", |world| !times(world, Stop, DB_ADDRESS).is_empty());
+    world.end_resource(daemon);
+    let directives = |world: &World| world.view_of(node(1)).unwrap().0.directives;
+    reach(&mut world, "the move has expired", |world| directives(world).of(service).moved_to.is_none());
+    assert_eq!(directives(&world).last.unwrap().request.verb, Verb::Reset, "a view has interrupted the eviction");
     expect_resets(&mut world, 1);
-    assert_eq!(times(&world, Stop, 18).len(), 1);
+    assert_eq!(times(&world, Stop, DB_ADDRESS).len(), 1);
 }
 
 /// S4: a check that has timed out during a pause of all machines is repeated.
@@ -152,31 +160,16 @@ pub(super) fn s6_dead_disk_suspends_only_its_services() {
     reach(&mut world, "the stop is recorded", |world| flags(world).contains(Flags::STOPPED));
 }
 
-/// S6: no view could pin a service whose fail-back fails, or record the next owner of one with `outside`.
+/// S6: no view could pin a service whose fail-back fails.
 pub(super) fn s6_dead_disk_begins_no_move_that_needs_a_view() {
-    let without_second_disk = |spec: ServiceSpec, prepare: fn(&mut World)| {
-        let spec = ServiceSpec { disks: DiskSet::of(0), ..spec };
-        let mut world = booting(Options { data_disks: 2, ..Options::calm(3, true) }, &[spec]);
-        prepare(&mut world);
-        arrives(&mut world, 2);
-        (1..=3).for_each(|id| world.unplug_disk(node(id), 1, true));
-        wait(&mut world, 10 * S);
-        world
-    };
-    let mut world = without_second_disk(ServiceSpec { failback: true, ..web(&[3, 2]) }, |world| {
-        world.add_defect(Defect::NoLink, set(&[3]), ADDRESS, FOREVER);
-    });
+    let spec = ServiceSpec { disks: DiskSet::of(0), failback: true, ..web(&[3, 2]) };
+    let mut world = booting(Options { data_disks: 2, ..Options::calm(3, true) }, &[spec]);
+    world.add_defect(Defect::NoLink, set(&[3]), ADDRESS, FOREVER);
+    arrives(&mut world, 2);
+    (1..=3).for_each(|id| world.unplug_disk(node(id), 1, true));
+    wait(&mut world, 10 * S);
     world.repair_resources();
     stays(&mut world, 60 * S);
-
-    let mut world = without_second_disk(ServiceSpec { outside: true, ..web(&[2, 3]) }, |_| ());
-    world.add_defect(Defect::NoLink, set(&[2]), ADDRESS, 20 * S);
-    stays(&mut world, 30 * S);
-    // The owner gives the service up, and is the only node that may try again.
-    world.add_defect(Defect::Fails(Start), set(&[2]), DAEMON, 3 * S);
-    world.end_resource(DAEMON);
-    wait(&mut world, 5 * S);
-    arrives(&mut world, 2);
 }
 
 /// S6, V4: a conflict is recorded even by a view that cannot be activated.
@@ -469,16 +462,4 @@ pub(super) fn v5_node_that_joins_waits_before_it_adds_an_address() {
     let lease_ends = world.now() + 2 * u64::from(world.options().timing.disk_interval_ms) * MS;
     arrives(&mut world, 2);
     assert!(times(&world, Start, ADDRESS)[1] >= lease_ends);
-}
-
-/// V5: an operator's word that a node is off is dropped when that node returns before a view has recorded it.
-pub(super) fn v5_take_over_does_not_outlast_the_return() {
-    let mut world = running(&[ServiceSpec { outside: true, ..web(&[2, 3]) }]);
-    world.power_off(node(2));
-    wait(&mut world, 20 * S);
-    world.lose_frames(node(3), |message| matches!(message, Message::Services(_)));
-    assert!(world.request_service(node(3), request(Verb::Ack, 2)), "not reached: a service that waits");
-    world.power_on(node(2), 0);
-    reach(&mut world, "the node is back", |world| world.all_in(set(&[1, 2, 3])));
-    assert!(world.request_service(node(3), request(Verb::Freeze, 0)), "the request is still pending");
 }

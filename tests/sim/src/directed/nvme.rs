@@ -86,3 +86,45 @@ pub(super) fn n4_fence_after_a_loss_of_keys_waits_for_keyless_writes() {
     reach(&mut world, "the wait ends", |world| world.all_in(left));
     check_recovery(world);
 }
+
+/// Operator request: a confirmation applies to the incarnation that was off at that time, not to a later one. One that
+/// comes before the eviction does not count either.
+pub(super) fn h5_confirmation_excludes_later_incarnations() {
+    let (mut world, leader, victim, other) = with_frozen_victim(Personality::Nvme);
+    let left: NodeSet = [leader, other].into_iter().collect();
+    // The coordinator may change in each round. By the third, one of the two has had a confirmation before.
+    for _ in 0..3 {
+        world.lose_answer(led_by(&world, leader).unwrap().coordinator().unwrap(), fences);
+        left.iter().for_each(|node| world.confirm_off(node, victim));
+        assert!(!world.run_until(110 * S, |world| world.all_in(left)), "activated without a proof");
+        world.power_off(victim);
+        left.iter().for_each(|node| world.confirm_off(node, victim));
+        reach(&mut world, "the operator's word activates the view", |world| world.all_in(left));
+        world.power_on(victim, 0);
+        // A node that fails repeatedly is kept out for a while.
+        assert!(world.run_until(600 * S, |world| world.all_in(set(&[1, 2, 3]))), "not reached: the victim is back");
+        world.run_to(world.now() + 5 * S);
+        world.pause(victim, true);
+    }
+    holds(&world);
+}
+
+/// Operator request: the promises in a node's damaged slot are lost, and an operator allows the slot to be replaced.
+/// The node is running, and the operator has not confirmed that its machine is off.
+pub(super) fn h6_replaced_slot_confirms_no_fence() {
+    let (mut world, ..) = all_in(Options::calm(5, true).on(Personality::Nvme));
+    let (on, victim, left) = (set(&[1, 2, 3, 4]), node(4), set(&[1, 2, 3]));
+    (1..=5).for_each(|id| world.power_off(node(id)));
+    world.run_to(world.now() + S);
+    world.rot_slot(victim);
+    on.iter().for_each(|node| world.power_on(node, 0));
+    world.run_to(world.now() + 20 * S);
+    assert!(!world.all_in(on), "a view was activated although node 4's promises are unknown");
+    // Any of these nodes may become the one that evicts.
+    left.iter().for_each(|node| world.confirm_off(node, victim));
+    reach(&mut world, "four of five are members", |world| world.all_in(on));
+    world.run_to(world.now() + 5 * S);
+    world.pause(victim, true);
+    left.iter().for_each(|node| world.lose_answer(node, fences));
+    needs_an_operator(world, victim, left);
+}

@@ -142,6 +142,9 @@ pub(super) fn e4_node_without_its_disk_is_not_dead() {
 /// original reset.
 pub(super) fn e5_accidents_reset_no_node() {
     Accident::ALL.into_iter().for_each(check_accident);
+    // Only in this world must a node test its own link again before it evicts another one.
+    let report = crate::run(Options { qdisk: true, ..Options::draw_for_accident(30, Accident::Switch) });
+    assert!(report.violation.is_none(), "a restart of the switch has done harm: {report}");
 }
 
 /// Network and disks are lost. The disks of one node return, fail again for a moment, and return.

@@ -77,7 +77,7 @@ pub(super) fn stays(world: &mut World, length: Micros) {
 }
 
 pub(super) fn request(verb: Verb, named: u8) -> ServiceRequest {
-    let service = if matches!(verb, Verb::Drain | Verb::Undrain | Verb::Ack) { ServiceId::NONE } else { WEB };
+    let service = if matches!(verb, Verb::Drain | Verb::Undrain) { ServiceId::NONE } else { WEB };
     ServiceRequest { verb, service, node: NodeId::new(named), force: false }
 }
 
@@ -127,7 +127,7 @@ pub(super) fn expect_resets(world: &mut World, count: u64) {
 
 /// V1: the takeover begins after the fence, and at once, whichever nodes are the old and the new owner.
 pub(super) fn v1_first_start_follows_the_activation_within_50_ms() {
-    for options in [Options::calm(3, true), Options::calm(3, false), Options::calm_with_watchdogs(3)] {
+    for options in [Options::calm(3, true), Options::calm(3, false)] {
         for (old, new) in [(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)] {
             let mut world = booting(options.clone(), &[web(&[old, new])]);
             arrives(&mut world, old);
@@ -305,17 +305,15 @@ pub(super) fn v4_service_on_two_nodes_is_stopped_on_both() {
     arrives(&mut world, 2);
 }
 
-/// V5: without quorum the owner goes on for as long as it reads its key or may feed its watchdog, but starts nothing.
+/// V5: without quorum the owner goes on for as long as it reads its key, but starts nothing.
 pub(super) fn v5_owner_without_quorum_keeps_its_service() {
-    for options in [Options::calm(3, true), Options::calm_with_watchdogs(3)] {
-        let mut world = running_in(options, &[web(&[2, 3])]);
-        (1..=3).for_each(|id| world.fail_heuristics(node(id)));
-        world.cut_network(0, true);
-        assert!(!world.run_until(30 * S, |world| world.answering(ADDRESS) != set(&[2])), "the address was withdrawn");
-        world.end_resource(DAEMON);
-        wait(&mut world, 10 * S);
-        assert_eq!(times(&world, Start, DAEMON).len(), 1);
-    }
+    let mut world = running(&[web(&[2, 3])]);
+    (1..=3).for_each(|id| world.fail_heuristics(node(id)));
+    world.cut_network(0, true);
+    assert!(!world.run_until(30 * S, |world| world.answering(ADDRESS) != set(&[2])), "the address was withdrawn");
+    world.end_resource(DAEMON);
+    wait(&mut world, 10 * S);
+    assert_eq!(times(&world, Start, DAEMON).len(), 1);
 }
 
 /// V5: an evicted owner that cannot learn of it has withdrawn the address before the new owner adds it.
@@ -342,34 +340,6 @@ pub(super) fn v5_late_list_of_keys_renews_no_lease() {
     world.release_held(node(2));
     world.hold(node(2), |_| true);
     wait(&mut world, 2 * S);
-}
-
-/// V5: with `outside`, the takeover waits for the old owner's next incarnation or for `ack`, under any coordinator.
-pub(super) fn v5_outside_service_waits_for_its_evicted_owner() {
-    let mut world = running(&[ServiceSpec { outside: true, ..web(&[2, 3]) }]);
-    world.pause(node(2), true);
-    stays(&mut world, 10 * S);
-    world.restart_agent(led_by(&world, node(1)).unwrap().coordinator().unwrap());
-    stays(&mut world, 40 * S);
-    world.power_off(node(2));
-    let mut other = world.clone();
-    command(&mut world, Verb::Ack, 2);
-    arrives(&mut world, 3);
-    other.power_on(node(2), 0);
-    reach(&mut other, "it runs again", |world| !world.answering(ADDRESS).is_empty());
-}
-
-/// V5: a node that has shut down in good order is not waited for, even if no other one could take over at that time.
-pub(super) fn v5_outside_service_does_not_wait_after_a_shutdown() {
-    let mut world = running(&[ServiceSpec { outside: true, ..web(&[2, 3]) }]);
-    command(&mut world, Verb::Drain, 3);
-    world.shut_down(node(2));
-    let stopped = world.run_until_exactly(5 * S, |world| world.services_are_stopped(node(2)));
-    assert!(stopped && led_by(&world, node(2)).unwrap().directives.owners().is_empty());
-    world.power_off(node(2));
-    wait(&mut world, 5 * S);
-    command(&mut world, Verb::Undrain, 3);
-    arrives(&mut world, 3);
 }
 
 /// V6: a stop binds a node that was off when it was typed, and that has heard no other node since.
@@ -475,16 +445,4 @@ pub(super) fn v3_new_rival_resets_no_node() {
     reconfigure(&mut world, |settings| settings.services[1].apart_from.set(0, true));
     expect_resets(&mut world, 0);
     assert_eq!((times(&world, Stop, MOUNT).len(), world.answering(ADDRESS)), (1, set(&[2])));
-}
-
-/// V5: another name does not end the wait for an evicted owner.
-pub(super) fn v5_renamed_outside_service_waits_too() {
-    let mut world = running(&[ServiceSpec { outside: true, ..web(&[2, 3]) }]);
-    world.power_off(node(2));
-    stays(&mut world, 10 * S);
-    reconfigure(&mut world, |settings| settings.services[0].id = ServiceId(9));
-    stays(&mut world, 10 * S);
-    assert_eq!(led_by(&world, node(1)).unwrap().config.version, 2);
-    command(&mut world, Verb::Ack, 2);
-    arrives(&mut world, 3);
 }

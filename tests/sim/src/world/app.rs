@@ -21,7 +21,6 @@ const REMOVAL_MAX: Micros = 20 * S;
 #[derive(Debug, Clone)]
 pub(super) struct WriteFlight {
     node: usize,
-    boot: u32,
     disk: usize,
     write: Write,
     /// The unit has accepted the write from this I_T nexus: the reservation has been checked.
@@ -52,8 +51,7 @@ impl World {
             return;
         }
         self.time_returned_keys();
-        // With watchdog fencing, a pause stops only the agent.
-        if self.machines[node].power == Power::On || self.options.watchdog.is_some() {
+        if self.machines[node].power == Power::On {
             self.app_write(node);
         }
         let next = self.now + self.rng.between(MS, 2 * self.options.app_every);
@@ -121,18 +119,7 @@ impl World {
     }
 
     fn write_flight(&self, node: usize, disk: usize, write: Write) -> WriteFlight {
-        let boot = self.machines[node].boot;
-        WriteFlight {
-            node,
-            boot,
-            disk,
-            write,
-            inside: None,
-            ends: 0,
-            unguarded: false,
-            resource: None,
-            abandoned: false,
-        }
+        WriteFlight { node, disk, write, inside: None, ends: 0, unguarded: false, resource: None, abandoned: false }
     }
 
     /// Whether a stop of this resource has writes to wait for.
@@ -166,10 +153,6 @@ impl World {
     pub(super) fn write_land(&mut self, ticket: u64) {
         let Some(flight) = self.writes.get(&ticket) else { return };
         let (node, disk) = (flight.node, flight.disk);
-        if self.is_lost_with_its_machine(node, flight.boot) {
-            self.writes.remove(&ticket);
-            return;
-        }
         let path = &self.disks[disk].paths[node];
         if path.hung_until > self.now {
             let until = path.hung_until;
@@ -209,9 +192,6 @@ impl World {
 
     pub(super) fn write_done(&mut self, ticket: u64) {
         let Some(flight) = self.writes.remove(&ticket) else { return };
-        if self.is_lost_with_its_machine(flight.node, flight.boot) {
-            return;
-        }
         self.counters.writes_taken += 1;
         // The documented exception: after a target lost its state, until a node holds a reservation again.
         if !flight.unguarded {

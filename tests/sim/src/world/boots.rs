@@ -51,7 +51,6 @@ impl World {
         machine.boot_id = u128::from(self.rng.bits()) << 64 | u128::from(self.rng.bits()) | 1;
         machine.power = Power::On;
         self.machines[node] = machine;
-        self.arm_watchdog(node);
         self.boot_host(node);
         self.counters.boots += 1;
         self.log(|| format!("n{}: boots (boot {})", node + 1, boot + 1));

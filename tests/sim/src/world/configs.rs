@@ -131,11 +131,11 @@ impl World {
     }
 
     fn change(&mut self, settings: &mut Settings) {
-        let (nodes, watchdog) = (self.machines.len() as u64, settings.fencing.watchdog.is_some());
+        let nodes = self.machines.len() as u64;
         let images = self.settings.clone();
         let rng = &mut self.configs.rng;
         let node = node_id(rng.below(nodes) as usize);
-        match rng.below(if watchdog { 1 } else { 8 }) {
+        match rng.below(8) {
             // The world's writes end within the first value, so it is never lowered below that.
             0 => {
                 let added_ms = 500 * (settings.config_version % 3);

@@ -91,11 +91,6 @@ impl World {
         (self.options.delay_min, self.options.delay_max) = (delay, delay);
     }
 
-    /// Sets the drift of the node's clock and of its watchdog, in parts per million.
-    pub fn set_clock_rates(&mut self, node: NodeId, own_ppm: i64, watchdog_ppm: i64) {
-        self.change_rates(node.index(), own_ppm, watchdog_ppm);
-    }
-
     /// Moves the node's clock forward, as a pause of this length would.
     pub fn jump_clock(&mut self, node: NodeId, by: Micros) {
         self.machines[node.index()].clock.jump(by);

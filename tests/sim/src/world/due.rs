@@ -45,8 +45,6 @@ pub(super) enum Due {
     LockspaceAnswer { node: usize, boot: u32, op: Op, result: Result<(), LockspaceError> },
     /// A paused machine continues.
     Resume { node: usize, pause: u64 },
-    /// A watchdog may expire.
-    Watchdog { node: usize, boot: u32 },
     /// A machine that was off boots.
     Boot { node: usize, boot: u32 },
     /// An agent starts again.
@@ -142,7 +140,6 @@ impl World {
             }
             Due::LockspaceAnswer { node, boot, op, result } => self.give(node, boot, Input::LockspaceDone(op, result)),
             Due::Resume { node, pause } => self.resume_if(node, pause),
-            Due::Watchdog { node, boot } => self.poll_watchdog(node, boot),
             Due::Boot { node, boot } => self.boot(node, boot),
             Due::AgentStart { node, boot } => self.agent_starts(node, boot),
             Due::Snapshot { node, back } if self.faults_on => self.take_snapshot(node, back),

@@ -141,12 +141,6 @@ pub(super) struct Machine {
     pub unconfirmed_slot: Option<Slot>,
     /// When the last completed read of the qdisk began.
     pub qdisk_read: Micros,
-    /// The watchdog, if watchdog fencing is used.
-    pub wdt: Option<Wdt>,
-    /// When the previous boot ended.
-    pub died: Micros,
-    /// When the current turn of the agent's loop began, by the machine's clock.
-    pub turn_ms: Option<u64>,
 }
 
 /// Frames that a socket buffers while its process does not read.
@@ -154,16 +148,6 @@ const SOCKET_FRAMES_MAX: usize = 512;
 
 /// The commitments of a member: its promise, its view and its gate. They only grow within an incarnation.
 pub(super) type Word = (Term, (ViewId, Phase), Option<ViewId>);
-
-/// A watchdog.
-#[derive(Debug, Clone)]
-pub(super) struct Wdt {
-    pub clock: Clock,
-    /// When it fires, by its own clock.
-    pub fires_ms: u64,
-    /// When the agent last fed it, by the machine's clock.
-    pub fed_ms: u64,
-}
 
 /// The use of the data disks on one machine.
 #[derive(Debug, Clone, Default)]
@@ -249,9 +233,6 @@ impl Machine {
             slot_lost: 0,
             unconfirmed_slot: None,
             qdisk_read: 0,
-            wdt: None,
-            died: 0,
-            turn_ms: None,
         }
     }
 
@@ -276,7 +257,6 @@ impl World {
         machine.gate_open = false;
         let kernel = std::mem::take(&mut machine.kernel);
         machine.host = Host::default();
-        machine.died = self.now;
         let (boot, who) = (machine.boot, machine.incarnation_id());
         self.checker.incarnation_ended(who);
         // A lockspace that is waiting to leave has already been unmounted.
@@ -286,8 +266,7 @@ impl World {
             self.checker.left(*name, lockspace.instance);
         }
         self.log(|| format!("n{}: off ({why})", node + 1));
-        let quick = self.options.watchdog.is_some() && self.rng.below(3) == 0;
-        let back = self.now + if quick { self.rng.between(300 * MS, 2 * S) } else { self.rng.between(2 * S, 20 * S) };
+        let back = self.now + self.rng.between(2 * S, 20 * S);
         self.queue.push(back, Due::Boot { node, boot });
     }
 

@@ -15,7 +15,6 @@
 //! | `growth` | data disks that come and go; agents that join again without a reboot |
 //! | `strangers` | outside initiators, and spontaneous events of targets |
 //! | `app` | applications that write while their gate is open |
-//! | `watchdog` | watchdogs, where they fence |
 //! | `kernel` | the lockspaces in the kernels |
 //! | `plocks` | POSIX locks, which only watch the world |
 //! | `services` | services: their resources, their operators and their checkers |
@@ -34,7 +33,7 @@ use quorate::base::{ClusterId, NodeId, NodeSet, PrKey};
 use quorate::cluster::event::{DiskList, QdiskSettings};
 use quorate::cluster::services::spec::ServiceSpec;
 use quorate::cluster::{Actions, Settings};
-use quorate::config::{Demand, Fencing, Timing};
+use quorate::config::{Demand, Fencing};
 use quorate::disk::Image;
 use quorate::wire::Key;
 
@@ -74,7 +73,6 @@ mod services;
 mod strangers;
 mod switch;
 mod turn;
-mod watchdog;
 
 use due::{Due, Mend};
 pub use machine::Lockspace;
@@ -502,14 +500,10 @@ fn settings_of(options: &Options, specs: &[ServiceSpec]) -> Settings {
             min_score: options.heuristics.into(),
             key_check: 1,
         }),
-        data_disks: DiskList::first(if options.watchdog.is_some() { 0 } else { options.data_disks }),
-        shares_lun: options.shares_lun && options.watchdog.is_none(),
-        timing: Timing {
-            fence_timeout_ms: if options.watchdog.is_some() { 30_000 } else { options.timing.fence_timeout_ms },
-            ..options.timing
-        },
+        data_disks: DiskList::first(options.data_disks),
+        shares_lun: options.shares_lun,
+        timing: options.timing,
         fencing: Fencing {
-            watchdog: options.watchdog,
             abort: demand(options.target_aborts),
             persist: demand(options.target_persists),
             drain_ms: options.drain_ms,

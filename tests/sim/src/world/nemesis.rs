@@ -379,7 +379,7 @@ impl World {
     /// reserved and accepts their writes.
     pub fn converged(&self) -> bool {
         let all: NodeSet = (0..self.machines.len()).map(node_id).collect();
-        (self.options.watchdog.is_some() || self.targets_guard_all())
+        self.targets_guard_all()
             && self.machines.iter().all(|machine| machine.power == Power::On)
             && self.all_in(all)
             && self.all_configured()

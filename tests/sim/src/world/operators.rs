@@ -31,7 +31,7 @@ impl World {
     }
 
     pub(super) fn pause_as_announced(&mut self, node: usize, length: Micros) {
-        let clock_runs = self.rng.coin() || self.options.watchdog.is_some();
+        let clock_runs = self.rng.coin();
         self.pause_for(node, Some(length), clock_runs);
     }
 

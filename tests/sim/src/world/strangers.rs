@@ -212,8 +212,7 @@ impl World {
 
     /// Whether the machine is not fenced from some disk. A key that came back does not count: nothing can prevent that.
     pub(super) fn can_write(&self, node: usize) -> bool {
-        self.options.watchdog.is_some()
-            || self.fenced_disks().iter().any(|disk| self.keys_in_use(node, disk).next().is_some())
+        self.fenced_disks().iter().any(|disk| self.keys_in_use(node, disk).next().is_some())
     }
 
     /// The keys with which the machine writes to this disk, except those that came back after a fence.

@@ -38,9 +38,7 @@ impl World {
                 self.act(node, todo);
                 continue;
             }
-            self.turn_ends(node);
             if let Some(input) = self.machines[node].inbox.pop_front() {
-                self.turn_begins(node);
                 self.step(node, input);
             } else {
                 return self.rearm(node);
@@ -241,8 +239,7 @@ impl World {
             let well = machine.power == Power::On && machine.gate_open && calm_since.saturating_add(5 * S) < self.now;
             let key = quorate::base::PrKey::new(super::CLUSTER, who.0, who.1);
             // A node whose key was preempted by an outside initiator has to reset anyway.
-            let registered = self.options.watchdog.is_some()
-                || self.fenced_disks().iter().all(|disk| self.keys(disk).contains(&key));
+            let registered = self.fenced_disks().iter().all(|disk| self.keys(disk).contains(&key));
             // A removed node that runs alone from an old image is evicted when the configured nodes return.
             let wanted = self.checker.settings_of(view.config).nodes.contains(who.0)
                 && !self.checker.requested_evictions.contains(&who);
@@ -267,7 +264,7 @@ impl World {
             let checked = todo.checked || (self.rng.coin() && self.in_time(node, &todo.action));
             self.machines[node].todo.push_front(Todo { action: todo.action, checked });
             let length = self.rng.magnitude(50 * MS, self.options.fault_length_max);
-            let clock_runs = self.rng.coin() || self.options.watchdog.is_some();
+            let clock_runs = self.rng.coin();
             self.counters.pauses_between_actions += 1;
             return self.pause_for(node, Some(length), clock_runs);
         }

@@ -30,9 +30,8 @@ mod setup;
 mod transcript;
 mod uefi;
 mod volumes;
-mod watchdog;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use quorate_lab::config::Config;
 use quorate_lab::story::Story;
 use quorate_lab::vm::lab::LabOptions;
@@ -109,7 +108,6 @@ pub const SCENARIOS: &[Scenario] = &[
         trials: || names(&health::TRIALS),
         run: health::run,
     },
-    Scenario { name: "watchdog", what: "fencing by the board's watchdog", trials: Vec::new, run: with_watchdog },
     Scenario {
         name: "same-lun",
         what: "data and quorum disk on one LUN",
@@ -367,11 +365,4 @@ fn with_firmware(run: &Run, story: &mut Story) -> Result<()> {
 fn with_copy(run: &Run, story: &mut Story) -> Result<()> {
     let (config, copy_of) = (Config::for_lab("five-node")?.first_nodes(3), Some(outage::COPIED));
     run.watch(config, |options| LabOptions { copy_of, ..options }, |watch| outage::run(story, watch, run.rounds))
-}
-
-/// No target is refused here, because no reservations are used.
-fn with_watchdog(run: &Run, story: &mut Story) -> Result<()> {
-    let device = Board::load(&run.board)?.watchdog;
-    let device = device.with_context(|| format!("the board `{}` has no watchdog to fence with", run.board))?;
-    run.watch(Config::for_lab("watchdog")?, |options| options, |watch| watchdog::run(story, watch, &device))
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::base::service::{Fault, Operation, Outcome, ServiceReport};
-use quorate::base::{NodeId, NodeSet, ServiceId, ViewId};
+use quorate::base::{NodeId, NodeSet, ServiceId};
 use quorate::cluster::event::{Op, System};
 use quorate::cluster::services::Supervised;
 use quorate::cluster::services::spec::ServiceSpec;
@@ -23,8 +23,8 @@ const EIO: Fault = Fault::Errno(5);
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Held {
     pub works: bool,
-    /// The service and the view under which the agent started it; `None` if it was started by hand.
-    pub origin: Option<(ServiceId, ViewId)>,
+    /// False if it was started by hand.
+    pub by_agent: bool,
     pub since: Micros,
 }
 
@@ -74,7 +74,7 @@ impl Host {
 
     /// Does it hold a part of the service that its agent has started?
     pub(super) fn owns(&self, spec: &ServiceSpec) -> bool {
-        self.held.range(resources_of(spec)).any(|(_, held)| held.origin.is_some())
+        self.held.range(resources_of(spec)).any(|(_, held)| held.by_agent)
     }
 
     pub(super) fn runs(&self, spec: &ServiceSpec) -> bool {
@@ -169,7 +169,7 @@ impl World {
         });
         if operation == Operation::Start && !is_required(resource) {
             host.stuck.remove(&resource);
-            host.held.insert(resource, Held { works: false, origin: Some((service, view)), since: self.now });
+            host.held.insert(resource, Held { works: false, by_agent: true, since: self.now });
             self.check_holders();
         }
     }
@@ -302,7 +302,7 @@ impl World {
         let Host { held, jobs, .. } = &self.machines[node].host;
         let is_stopping =
             |resource| jobs.iter().any(|job| (job.resource, job.operation) == (resource, Operation::Stop));
-        let started = held.iter().filter(|(_, held)| held.works && held.origin.is_some());
+        let started = held.iter().filter(|(_, held)| held.works && held.by_agent);
         started
             .map(|(resource, _)| *resource)
             .filter(|resource| is_mount(*resource) && !is_stopping(*resource))

@@ -70,7 +70,7 @@ pub(super) enum Incident {
 
 /// Each seed has a random subset of the incidents.
 pub(super) fn draw_incidents(rng: &mut Rng) -> Vec<Incident> {
-    use Verb::{Ack, Drain, Forget, Freeze, Move, Restart, Start, Stop, Thaw, Undrain};
+    use Verb::{Drain, Forget, Freeze, Move, Restart, Start, Stop, Thaw, Undrain};
     let mut all = vec![Incident::Wedge, Incident::Shutdown, Incident::DeadPath, Incident::DeathOnDeadPath];
     all.extend([Defect::Slow, Defect::Broken, Defect::NoLink].map(Incident::Defect));
     all.extend([Defect::NotMounted, Defect::SaysRunning, Defect::Enabled, Defect::NeedsRepair].map(Incident::Defect));
@@ -80,9 +80,14 @@ pub(super) fn draw_incidents(rng: &mut Rng) -> Vec<Incident> {
         all.extend([Defect::Fails(operation), Defect::Hangs(operation)].map(Incident::Defect));
     }
     all.retain(|_| rng.below(3) == 0);
-    for verbs in
-        [&[Stop, Start, Start][..], &[Freeze, Thaw, Thaw], &[Drain, Undrain], &[Move, Move], &[Restart], &[Ack, Forget]]
-    {
+    for verbs in [
+        &[Stop, Start, Start][..],
+        &[Freeze, Thaw, Thaw],
+        &[Drain, Undrain],
+        &[Move, Move],
+        &[Restart],
+        &[Forget, Forget],
+    ] {
         if rng.coin() {
             all.extend(verbs.iter().copied().map(Incident::Request));
         }
@@ -173,8 +178,6 @@ impl World {
     fn type_request(&mut self, by: NodeId, verb: Verb, service: ServiceId, other: NodeId) {
         let force = matches!(verb, Verb::Stop | Verb::Restart | Verb::Move) && self.services.rng.below(6) == 0;
         let (service, node) = match verb {
-            // Operators confirm only the truth.
-            Verb::Ack => (ServiceId::NONE, self.settings.nodes.iter().find(|node| !self.is_on(*node))),
             Verb::Drain | Verb::Undrain => (ServiceId::NONE, Some(other)),
             Verb::Start | Verb::Move => (service, self.services.rng.coin().then_some(other)),
             _ => (service, None),
@@ -234,7 +237,7 @@ impl World {
         self.services.meddled |= is_mount(resource);
         self.machines[node.index()].host.held.entry(resource).or_insert(Held {
             works: true,
-            origin: None,
+            by_agent: false,
             since: self.now,
         });
     }
@@ -242,6 +245,6 @@ impl World {
     /// Ends all defects, and stops the resources that were started by hand.
     pub fn repair_resources(&mut self) {
         self.services.defects.clear();
-        self.machines.iter_mut().for_each(|machine| machine.host.held.retain(|_, held| held.origin.is_some()));
+        self.machines.iter_mut().for_each(|machine| machine.host.held.retain(|_, held| held.by_agent));
     }
 }

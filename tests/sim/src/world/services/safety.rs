@@ -18,8 +18,6 @@ use crate::world::{World, node_id};
 struct Claim {
     resource: Resource,
     node: NodeId,
-    service: ServiceId,
-    view: ViewId,
 }
 
 /// The services from which this one has to stay apart.
@@ -47,10 +45,9 @@ impl World {
     pub(super) fn check_holders(&mut self) {
         let mut claims = Vec::new();
         for machine in &self.machines {
-            for (&resource, held) in &machine.host.held {
-                let node = node_id(machine.index);
-                claims.extend(held.origin.map(|(service, view)| Claim { resource, node, service, view }));
-            }
+            let node = node_id(machine.index);
+            let started = machine.host.held.iter().filter(|(_, held)| held.by_agent);
+            claims.extend(started.map(|(&resource, _)| Claim { resource, node }));
         }
         claims.sort_by_key(|claim| claim.resource);
         for (index, one) in claims.iter().enumerate() {
@@ -67,18 +64,8 @@ impl World {
         let nodes = [one.node, other.node];
         let has_key = |node: NodeId, disk| self.keys_in_use(node.index(), disk).any(|key| key == self.key_of(node));
         let has_both = |disk| nodes.iter().all(|node| has_key(*node, disk));
-        if self.options.watchdog.is_some() || self.fenced_disks().iter().any(has_both) {
+        if self.fenced_disks().iter().any(has_both) {
             return Some(("V1", "neither is fenced"));
-        }
-        // A view records the owner under the service's name, so a new name or a lost history forgets it.
-        let remembers = |new: Claim, old: Claim| {
-            self.checker
-                .history_of(new.view, new.service)
-                .take_while(|(_, spec)| spec.outside)
-                .any(|(id, _)| id == old.view)
-        };
-        if one.service == other.service && (remembers(one, other) || remembers(other, one)) {
-            return Some(("OUTSIDE", "both machines are on"));
         }
         let answers = |node: &NodeId| self.answering(one.resource).contains(*node) && !self.escapes_lease(*node);
         (is_endpoint(one.resource) && nodes.iter().all(answers)).then_some(("V5", "both answer clients"))
@@ -117,7 +104,7 @@ impl World {
             let mut missing = self.defects_of(node.index(), Defect::NotMounted);
             missing.any(|(it, since)| is_required(it) && (all.start..resource).contains(&it) && since < last())
         };
-        let later_held = || host.held.range(resource + 1..all.end).any(|(_, held)| held.origin.is_some());
+        let later_held = || host.held.range(resource + 1..all.end).any(|(_, held)| held.by_agent);
         let rules = [
             (
                 "V1",
@@ -172,7 +159,7 @@ impl World {
     pub(in crate::world) fn check_late_write(&mut self, node: usize, resource: Resource, issued: Micros) {
         let has_started = |machine: &&Machine| {
             let held = machine.host.held.get(&resource);
-            machine.index != node && held.is_some_and(|held| held.origin.is_some() && held.since > issued)
+            machine.index != node && held.is_some_and(|held| held.by_agent && held.since > issued)
         };
         if let Some(owner) = self.machines.iter().find(has_started) {
             let text = format!("a write of n{} to resource {resource} lands under n{}", node + 1, owner.index + 1);

@@ -59,7 +59,6 @@ pub fn service_spec(id: ServiceId, resources: Range<Resource>) -> ServiceSpec {
         apart_from: ServiceSet::EMPTY,
         prefer_apart_from: ServiceSet::EMPTY,
         disks: DiskSet::ALL,
-        outside: false,
         restarts: 1,
         restart_window_ms: 60_000,
         resources: resources.map(resource).collect(),
@@ -75,7 +74,9 @@ fn draw_spec(rng: &mut Rng, id: ServiceId, block: u32, options: &Options) -> Ser
             spec.nodes.push(node).expect("five fit");
         }
     }
-    (spec.failback, spec.outside) = (rng.coin(), rng.below(4) == 0);
+    spec.failback = rng.coin();
+    // Without this draw the kept seeds would get other services.
+    rng.bits();
     (spec.restarts, spec.restart_window_ms) = (rng.pick(&[0, 1, 3]), rng.pick(&[5_000, 60_000]));
     if rng.below(4) == 0 {
         for resource in &mut spec.resources {
@@ -146,13 +147,9 @@ impl World {
     }
 
     pub(in crate::world) fn log_services(&mut self, specs: &[ServiceSpec]) {
-        for spec @ ServiceSpec { id, nodes, failback, apart_from, outside, .. } in specs {
+        for spec @ ServiceSpec { id, nodes, failback, apart_from, .. } in specs {
             let resources = resources_of(spec);
-            self.log(|| {
-                format!(
-                    "{id:?}: {resources:?} on {nodes:?}, failback {failback}, apart {apart_from:?}, outside {outside}"
-                )
-            });
+            self.log(|| format!("{id:?}: {resources:?} on {nodes:?}, failback {failback}, apart {apart_from:?}"));
         }
     }
 }

@@ -34,8 +34,7 @@ export function reservations({ keys, reservation, status, name }) {
             Keys: disk.keys.map(key => owner(key.node, key.key)).sort().join(", ") || "None",
         }));
     });
-    return card("Reservations", null, status.fences_by_watchdog ? hint("None. Watchdogs fence the nodes.") : disks,
-        status.warnings.map(warning => hint(`${capital(warning)}.`)));
+    return card("Reservations", null, disks, status.warnings.map(warning => hint(`${capital(warning)}.`)));
 }
 
 export function lockspaces({ lockspaces, status, name }) {
