@@ -40,8 +40,8 @@ const fn computation(name: &'static str, tier: Tier, run: fn() -> Result<Count>)
 pub const CHECKS: &[Check] = &[
     check("packages", Always, packages),
     check("format", Always, || cargo(&["fmt", "--all", "--check"])),
-    check("lint", Always, lint),
-    check("no_std", Always, no_std),
+    computation("lint", Always, lint),
+    computation("no_std", Always, no_std),
     // Before the unit tests, some of which would build it while others measure times.
     check("binary", Always, binary),
     check("unit", Always, unit),
@@ -84,14 +84,16 @@ fn packages() -> Result<Count> {
 }
 
 fn lint() -> Result<Count> {
-    cargo(&["clippy", "--quiet", "--workspace", "--all-targets", "--", "--deny", "warnings"])
+    // These two compile the sources of other packages a second time.
+    let packages = ["--workspace", "--exclude=quorate-mutated", "--exclude=quorate-original"];
+    cargo_apart(&[&["clippy", "--quiet", "--all-targets"], &packages[..], &["--", "--deny", "warnings"]].concat())
 }
 
 /// The library without its default feature is `no_std`. Its own sources cannot bring std or alloc back unseen
 /// (tests/it/repo/layers.rs reads them for that); what it depends on could, by a feature.
 fn no_std() -> Result<Count> {
     let library = ["--package", "quorate", "--no-default-features"];
-    cargo(&[&["check", "--quiet", "--lib"], &library[..]].concat())?;
+    cargo_apart(&[&["check", "--quiet", "--lib"], &library[..]].concat())?;
     let mut tree = build::cargo(&["tree", "--prefix", "none", "--edges", "normal,no-proc-macro,features"]);
     let tree = process::output(tree.args(library))?;
     let tree = String::from_utf8_lossy(&tree);
@@ -106,7 +108,12 @@ fn unit() -> Result<Count> {
     let simulators = ["sim", "model", "mutated", "mutants", "original"].map(|name| format!("--exclude=quorate-{name}"));
     let threads = std::thread::available_parallelism()?.get().max(UNIT_THREADS_MIN).to_string();
     let simulators = simulators.each_ref().map(String::as_str);
-    cargo_test(&[&["--workspace"][..], &simulators, &["--", "--skip", MUTATIONS, "--test-threads", &threads]].concat())
+    let run = |targets: &[&str]| {
+        let options = ["--", "--skip", MUTATIONS, "--test-threads", &threads];
+        cargo_test(&[&["--workspace"][..], &simulators, targets, &options].concat())
+    };
+    // The tests inside the libraries are not worth optimising, and share what xtask has built.
+    [run(&["--profile=dev", "--lib", "--bins"]), run(&["--exclude=quorate-system", "--test=*"])].into_iter().sum()
 }
 
 fn optimised_tests(package: &str, filters: &[&str]) -> Result<Count> {
@@ -164,6 +171,11 @@ fn bench() -> Result<Count> {
 
 fn cargo(args: &[&str]) -> Result<Count> {
     process::run(&mut build::cargo(args)).map(|()| Count::ONE)
+}
+
+/// Runs cargo with a directory of its own, whose lock holds up no test that runs at the same time.
+fn cargo_apart(args: &[&str]) -> Result<Count> {
+    process::run(build::cargo(args).env("CARGO_TARGET_DIR", paths::target().join("lint"))).map(|()| Count::ONE)
 }
 
 /// A subcommand as a user calls it, in a process of its own.

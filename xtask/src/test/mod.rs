@@ -119,19 +119,19 @@ impl Test {
         Ok(all)
     }
 
-    /// Clusters wait most of the time. The simulators use that time, in a second process that gets the processors only
-    /// while they would be idle.
+    /// Clusters wait most of the time. Lint and the simulators use that time, in a second process that gets the
+    /// processors only while they would be idle.
     fn side_by_side(&self, names: Vec<&String>, results: &Results) -> Result<()> {
         let computes = |name: &&String| check(name).is_some_and(|check| check.only_computes);
         let (beside, others): (Vec<&String>, Vec<&String>) = names.iter().copied().partition(computes);
         if beside.is_empty() || others.is_empty() {
             return self.in_turn(&names, results);
         }
-        let (log, mut command) = (paths::lab().join("simulators.log"), Command::new("chrt"));
+        let (log, mut command) = (paths::lab().join("beside.log"), Command::new("chrt"));
         command.args(["--idle", "0"]).arg(std::env::current_exe()?).args(["test", "--results"]).arg(&results.0);
         let mut second = Process::start("simulators", command.args(beside), &log)?;
         self.in_turn(&others, results)?;
-        println!("\n== waiting for the simulators, whose output is in {}", log.display());
+        println!("\n== waiting for lint and the simulators, whose output is in {}", log.display());
         second.wait_and_show()
     }
 
