@@ -179,7 +179,10 @@ pub fn step(before: &Cluster, after: &Cluster) -> Result<(), CheckError> {
     };
     let is_new = |service: &Service| resources(before, &service.name) != Some(service.resources_digest());
     let adds = after.disks().any(|(index, _)| before.device(index).is_none());
-    match after.services.iter().find(is_new).filter(|_| adds) {
+    if !adds {
+        return Ok(());
+    }
+    match after.services.iter().find(is_new) {
         Some(Service { name, .. }) => refuse!(
             "data";
             "service {name} would start before the new disk may be used";
