@@ -370,7 +370,7 @@ pub struct Settings {
     pub shares_lun: bool,
     /// Timing.
     pub timing: config::Timing,
-    /// What is asked of the targets.
+    /// Settings for fencing by persistent reservations.
     pub fencing: config::Fencing,
     /// The first view needs all nodes. Only without a quorum disk.
     pub wait_for_all: bool,

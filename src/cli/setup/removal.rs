@@ -12,7 +12,7 @@ use crate::config::{Cluster, Node, change};
 
 const TIMEOUT_S: u64 = 60;
 
-/// What a visit to a removed node has shown.
+/// The result of checking a removed node.
 enum Visit {
     /// It has no agent, and nothing uses a data disk.
     Idle,

@@ -71,7 +71,7 @@ impl DiskFile {
         self.write_at(bytes, 0)
     }
 
-    /// The same from offset `at`.
+    /// Overwrites the disk in place, from byte offset `at`.
     pub fn write_at(&self, bytes: &[u8], at: u64) -> Result<()> {
         Ok(fs::OpenOptions::new().write(true).open(&self.path)?.write_all_at(bytes, self.offset + at)?)
     }

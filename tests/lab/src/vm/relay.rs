@@ -119,7 +119,7 @@ impl Relay {
         Self::start_on(0, target)
     }
 
-    /// The same on this port of the loopback address; 0 stands for any.
+    /// Opens a path to the target's portal that listens on this loopback port. Port 0 selects a free port.
     pub fn start_on(port: u16, target: &str) -> Result<Self> {
         let listener = TcpListener::bind(("127.0.0.1", port))
             .with_context(|| format!("cannot open port {port} for a path to a disk; is another lab running?"))?;
