@@ -13,6 +13,7 @@
 //! | `heuristic0` ..., `hook0` ... | one heuristic, one hook |
 //! | `login` | hashes of typed passwords |
 //! | `lockspaces`, `uevents` | lockspaces of the kernel's DLM (`dlm::lockspaces`) |
+//! | `mounts` | reads the mount table, for the file systems of /etc/fstab (`workload::watcher`) |
 //! | `plocks` | POSIX locks: the kernel's requests, and frames on a port of their own |
 //! | `root` | finds the real root if the agent started in a distribution's initramfs (`host::early`) |
 //! | `kmsg` | writes log lines to the kernel log, which may wait for a serial console |

@@ -63,6 +63,8 @@ pub struct Status {
     pub emulated: bool,
     #[serde(default)]
     pub needs_reboot: Option<String>,
+    #[serde(default)]
+    pub mounts: Vec<Mount>,
     pub config_version: u32,
     pub incarnation: u32,
     pub stage: String,
@@ -84,6 +86,19 @@ pub struct Status {
 
 impl Report for Status {
     const COMMAND: &'static str = "status";
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub struct Mount {
+    pub directory: String,
+    pub state: String,
+}
+
+impl Status {
+    /// The directories of those `mounts` that are mounted.
+    pub fn mounted(&self) -> impl Iterator<Item = &str> {
+        self.mounts.iter().filter(|mount| mount.state == "mounted").map(|mount| mount.directory.as_str())
+    }
 }
 
 /// Sizes in bytes.

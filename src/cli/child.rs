@@ -7,8 +7,8 @@ use argh::{ArgsInfo, FromArgs};
 
 use super::disk::check_disk::initiator;
 use super::disk::pr;
-use super::setup;
 use super::term::finish;
+use super::{fstab, setup};
 use crate::api::report::{Nodes, Services};
 use crate::api::{Client, Exit, Failure};
 use crate::config::blob;
@@ -28,8 +28,10 @@ pub struct ChildCommand {
     /// task: `mount` DEVICE DIRECTORY TYPE OPTIONS or `umount` DIRECTORY, which report progress in binary on standard
     /// output; `run` PROGRAM ARGUMENT...; `resource`, which gets an operation from the agent; `on-data-disks` DEVICE,
     /// which succeeds if fencing covers the device; `has-no-keys` DEVICE, which exits with 1 if the disk has
-    /// registrations; `names` nodes or services, for the shells' completion; `guard-units` CONFIG DIRECTORY, for
-    /// systemd's generator; or `initiator` and `ports`, which get their commands from `check-disk` and `setup`
+    /// registrations; `names` nodes or services, for the shells' completion; `guard-units` CONFIG DIRECTORY and
+    /// `mount-units` DIRECTORY, for systemd's generator; `before-mount` DIRECTORY and `before-gfs2-mount` DIRECTORY
+    /// OPTIONS, which prints the options, for the helpers of mount(8); `unprotect-mount-points`, for the package's
+    /// removal; or `initiator` and `ports`, which get their commands from `check-disk` and `setup`
     #[argh(positional, greedy)]
     pub args: Vec<String>,
 }
@@ -58,6 +60,18 @@ impl ChildCommand {
             ["on-data-disks", device] => return finish("quorate", on_data_disks(device)),
             ["names", kind] => return finish("quorate", names(kind)),
             ["guard-units", file, units] => return finish("quorate", guard_units(file, units)),
+            ["mount-units", units] => return exit_of("make units of /etc/fstab", fstab::generate(units.as_ref())),
+            ["before-mount", directory] => {
+                fstab::before_mount(directory.as_ref());
+                return Exit::Ok;
+            }
+            ["before-gfs2-mount", directory, options] => {
+                println!("{}", fstab::before_gfs2_mount(directory.as_ref(), options));
+                return Exit::Ok;
+            }
+            ["unprotect-mount-points"] => {
+                return exit_of("make the mount points writable again", fstab::unprotect_mount_points());
+            }
             ["ports", ref arguments @ ..] => return setup::serve_ports(arguments),
             ["has-no-keys", device] => return pr::has_no_keys(device.as_ref()),
             ["initiator", ref arguments @ ..] => return initiator::serve(arguments),
@@ -67,6 +81,10 @@ impl ChildCommand {
         emit(last);
         if matches!(last, Report::Done { .. }) { Exit::Ok } else { Exit::No }
     }
+}
+
+fn exit_of(task: &str, result: io::Result<()>) -> Exit {
+    finish("quorate", result.map(|()| Exit::Ok).map_err(|error| (Exit::No, format!("cannot {task}: {error}"))))
 }
 
 /// Does fencing cover this device?

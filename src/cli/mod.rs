@@ -19,6 +19,7 @@ pub mod command;
 pub mod config;
 pub mod control;
 pub mod disk;
+mod fstab;
 pub mod help;
 pub(crate) mod mount;
 pub(crate) mod remote;

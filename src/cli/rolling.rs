@@ -23,7 +23,7 @@ const ANSWER_S: u64 = 60;
 const TIMEOUT_S: u64 = 900;
 /// The delay lets the command return first.
 const REBOOT: &str = "systemd-run --on-active=1 --timer-property=AccuracySec=1ms systemctl reboot";
-/// Prints the mount points of cluster file systems.
+/// Prints the mount points of cluster file systems. The agent knows only those that /etc/fstab has.
 const MOUNTS: &str = "findmnt --noheadings --list --types gfs2,ocfs2 --output TARGET || true";
 /// A node must stay healthy for this long. Its reports on standbys and peers take a moment to arrive.
 const STEADY: Duration = Duration::from_secs(2);
@@ -66,8 +66,6 @@ struct Turn {
     machine: Machine,
     /// As it was at the start.
     status: Status,
-    /// Its cluster file systems at that time. The agent knows nothing of those in /etc/fstab.
-    mounts: Vec<String>,
     /// This command runs there.
     is_local: bool,
 }
@@ -124,8 +122,7 @@ impl RollingCommand {
                 return Err((Exit::No, format!("{} is not in this node's view; see `quorate nodes`", machine.name())));
             }
             if turns.iter().all(|turn| turn.status.node_name != status.node_name) {
-                let mounts = mounts_of(&machine).map_err(|why| (Exit::No, why))?;
-                turns.push(Turn { is_local: status.node_name == own.node_name, machine, status, mounts });
+                turns.push(Turn { is_local: status.node_name == own.node_name, machine, status });
             }
         }
         Ok(turns)
@@ -133,13 +130,13 @@ impl RollingCommand {
 
     /// The reason not to begin.
     fn check(&self, turns: &[Turn], services: &Services) -> Result<(), String> {
-        for Turn { machine, status, mounts, .. } in turns {
+        for Turn { machine, status, .. } in turns {
             let name = &status.node_name;
             trouble(status).map_or(Ok(()), |why| Err(format!("{name} says that {why}; see `quorate status` there")))?;
             if let Some(why) = status.needs_reboot.as_ref().filter(|_| self.action == Action::Restart) {
                 return Err(format!("{name} cannot join again without a reboot, because {why}"));
             }
-            for mount in mounts {
+            for mount in block_on(machine.run(MOUNTS, ANSWER_S))?.lines() {
                 let is_listed = block_on(machine.run(&format!("findmnt --fstab {}", quote(mount)), ANSWER_S));
                 is_listed.map_err(|_| format!("{mount} is not in /etc/fstab of {name}, and would stay unmounted"))?;
             }
@@ -224,7 +221,7 @@ impl RollingCommand {
             let answer = block_on(turn.machine.log_in()).and_then(|_| ask::<Status>(&turn.machine, "status"));
             let why = match answer {
                 Ok(status) if Some(status.incarnation) == ended => "it has not gone down yet".into(),
-                Ok(status) => match trouble(&status).or_else(|| missing_mount(turn)) {
+                Ok(status) => match trouble(&status).or_else(|| missing_mount(turn, &status)) {
                     None if ended.is_none() || since.get_or_insert_with(Instant::now).elapsed() >= STEADY => {
                         return Ok(status);
                     }
@@ -246,13 +243,10 @@ fn ask<T: DeserializeOwned>(machine: &Machine, command: &str) -> Result<T, Strin
     answer.map_err(|why| format!("`quorate {command}` has failed on {}: {why}", machine.name()))
 }
 
-fn mounts_of(machine: &Machine) -> Result<Vec<String>, String> {
-    Ok(block_on(machine.run(MOUNTS, ANSWER_S))?.lines().map(String::from).collect())
-}
-
-fn missing_mount(turn: &Turn) -> Option<String> {
-    let present = mounts_of(&turn.machine).unwrap_or_default();
-    turn.mounts.iter().find(|mount| !present.contains(mount)).map(|mount| format!("{mount} is not mounted"))
+/// A file system that the node had at the start, and lacks now. The health does not tell of one with `noauto`.
+fn missing_mount(turn: &Turn, now: &Status) -> Option<String> {
+    let missing = turn.status.mounted().find(|before| now.mounted().all(|present| present != *before))?;
+    Some(format!("{missing} is not mounted"))
 }
 
 fn owned_by<'a>(services: &'a Services, node: &'a str) -> impl Iterator<Item = &'a Service> {

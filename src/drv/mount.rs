@@ -3,6 +3,8 @@
 //! mount(2) of a cluster file system blocks until the cluster admits this node, and umount2(2) until it has left. No
 //! signal interrupts that. So a helper process makes these calls and reports its progress through a pipe.
 
+pub(crate) mod fstab;
+pub(crate) mod gfs2;
 pub(crate) mod helper;
 pub(super) mod ocfs2;
 
@@ -216,13 +218,10 @@ fn errno_of(error: &io::Error) -> i32 {
 }
 
 /// Parses options like mount(8): generic ones become flags, userspace-only ones are ignored, and the rest is passed to
-/// the file system.
+/// the file system. A GFS2 gets the options of the module `gfs2`.
 pub fn split(kind: &str, options: &str) -> (MountFlags, Option<CString>) {
     let (mut flags, mut data) = (MountFlags::empty(), String::new());
-    // Without this, a GFS2 formatted with lock_nolock would be mounted by each node without locking, and destroyed.
-    if kind == "gfs2" && !options.split(',').any(|option| option.starts_with("lockproto=")) {
-        data.push_str("lockproto=lock_dlm");
-    }
+    let options = if kind == "gfs2" { gfs2::with_panic(&gfs2::with_dlm(options)) } else { options.into() };
     for option in options.split(',').filter(|option| !option.is_empty()) {
         // As in mount(8), later options override earlier ones.
         if let Some((_, _, flag)) = FLAGS.iter().find(|(set, _, _)| *set == option) {
@@ -286,6 +285,8 @@ pub struct MountLine<'a> {
     pub source: &'a Path,
     /// It was mounted read-only, or has become so after an error.
     pub read_only: bool,
+    /// The options of the file system.
+    options: &'a [u8],
 }
 
 impl MountTable {
@@ -346,13 +347,18 @@ fn parse(line: &[u8]) -> Option<MountLine<'_>> {
     let read_only = flags.starts_with(b"ro")
         || options.split(|byte| *byte == b',').any(|option| matches!(option, b"ro" | b"emergency_ro"));
     let source = Path::new(OsStr::from_bytes(source));
-    Some(MountLine { id: text(id), directory, kind: text(kind), number: text(number), source, read_only })
+    Some(MountLine { id: text(id), directory, kind: text(kind), number: text(number), source, read_only, options })
 }
 
 impl MountLine<'_> {
     /// True if the line describes this mount point.
     pub fn is_on(&self, directory: impl AsRef<Path>) -> bool {
         plain(self.directory).eq(directory.as_ref().as_os_str().as_bytes().iter().copied())
+    }
+
+    /// True if the file system has this option.
+    pub fn has_option(&self, wanted: &str) -> bool {
+        self.options.split(|byte| *byte == b',').any(|option| option == wanted.as_bytes())
     }
 
     /// The mount point.
@@ -461,9 +467,9 @@ mod tests {
         assert_eq!(split("noatime,nodev").0, MountFlags::NOATIME | MountFlags::NODEV);
         assert_eq!(split("ro,noexec,rw").0, MountFlags::NOEXEC);
         let gfs2 = |options| super::split("gfs2", options).1.unwrap().into_string().unwrap();
-        assert_eq!(gfs2("noatime"), "lockproto=lock_dlm");
+        assert_eq!(gfs2("noatime"), "lockproto=lock_dlm,errors=panic");
         assert_eq!(gfs2("acl,lockproto=lock_nolock"), "acl,lockproto=lock_nolock");
-        assert_eq!(gfs2("x-lockproto=none"), "lockproto=lock_dlm", "x- options are for tools only");
+        assert_eq!(gfs2("x-lockproto=none"), "lockproto=lock_dlm,errors=panic", "x- options are for tools only");
         assert_eq!(data("acl,,noatime,errors=panic,locktable=c:n"), Some("acl,errors=panic,locktable=c:n".into()));
     }
 

@@ -18,7 +18,7 @@ use super::task::DiskWork;
 use super::{device, file_system, mount_point, users};
 use crate::base::service::{Fault, Outcome};
 use crate::config::service::Kind;
-use crate::drv::mount::{self, MountTable};
+use crate::drv::mount::{self, MountTable, fstab};
 use crate::drv::os::kmsg::Kmsg;
 use crate::drv::sys;
 
@@ -312,7 +312,7 @@ impl Mount<'_> {
 
 impl Resource for Mount<'_> {
     fn probe(&self, cx: &Context<'_>) -> Result<Outcome, Fault> {
-        if mounts_at_boot(&fs::read_to_string("/etc/fstab").unwrap_or_default(), self.device, self.directory) {
+        if mounts_at_boot(&fs::read_to_string(fstab::FILE).unwrap_or_default(), self.device, self.directory) {
             cx.note(format_args!(
                 "/etc/fstab has a line for {}, and `mount -a` would destroy it; add noauto",
                 self.directory
@@ -431,14 +431,9 @@ fn is_mounted_out_of_sight(path: &Path) -> bool {
         || device::number(path).is_some_and(|number| users::in_other_namespace(&number).is_some())
 }
 
-fn mounts_at_boot(fstab: &str, device: &str, directory: &str) -> bool {
-    fstab.lines().any(|line| {
-        let mut fields = line.split_ascii_whitespace();
-        let [source, target, _, options] = [(); 4].map(|()| fields.next().unwrap_or_default());
-        !source.starts_with('#')
-            && (source == device || target.trim_end_matches('/') == directory)
-            && !options.split(',').any(|option| option == "noauto")
-    })
+fn mounts_at_boot(text: &str, device: &str, directory: &str) -> bool {
+    fstab::lines(text)
+        .any(|line| line.is_automatic() && (line.device == device || line.directory == Path::new(directory)))
 }
 
 #[cfg(test)]

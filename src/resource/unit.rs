@@ -35,9 +35,9 @@ pub fn agent_guards() -> bool {
 }
 
 /// A mount point as the stem of a unit's name (systemd.unit(5), "String Escaping for Inclusion in Unit Names").
-pub(super) fn escape(directory: &str) -> String {
+pub(crate) fn escape(directory: &str) -> String {
     let mut name = String::new();
-    for c in directory.trim_matches('/').chars() {
+    for c in directory.trim_matches('/').bytes().map(char::from) {
         match c {
             '/' => name.push('-'),
             '.' if !name.is_empty() => name.push(c),
@@ -130,7 +130,10 @@ impl Unit<'_> {
 
     /// Removes the drop-in.
     pub fn unguard(&self) -> io::Result<()> {
-        fs::remove_file(format!("{DROP_INS}/{}.d/{DROP_IN}", self.0))
+        match fs::remove_file(format!("{DROP_INS}/{}.d/{DROP_IN}", self.0)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
     }
 
     fn own_file(&self) -> String {

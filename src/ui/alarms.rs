@@ -39,6 +39,15 @@ pub fn alarms(
             ),
         )?;
     }
+    if let Some(directory) = snapshot.agent.without_panic {
+        emit(
+            Trouble::NoPanic,
+            format_args!(
+                "{directory} is mounted without errors=panic. A failed write on this node can damage the file \
+                 system. Unmount it, and mount it again without the options errors=withdraw and debug"
+            ),
+        )?;
+    }
     if snapshot.agent.in_kernel_domain {
         emit(
             Trouble::Selinux,

@@ -204,11 +204,16 @@ fn reached(goal: Goal, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome 
     let reached = match goal {
         Goal::Member => snapshot.members().contains(status.node),
         Goal::Quorate => status.quorate,
-        Goal::Active => snapshot.may_mount(),
+        Goal::Active | Goal::Mounted => snapshot.may_mount(),
     };
+    if reached && goal == Goal::Mounted {
+        let Some((mount, _)) = snapshot.mounts().find(|(_, info)| info.state.is_due()) else { return Ok(Done) };
+        return outcome(Waiting, format_args!("waiting for {}; see `quorate gate`", mount.directory), out);
+    }
     match snapshot.agent.leaving {
         _ if reached => Ok(Done),
         Some(_) => outcome(Waiting, "this node is leaving the cluster", out),
+        None if snapshot.agent.lacks_boot_marker => may_mount(snapshot, out),
         None => outcome(Waiting, format_args!("waiting for {}", WithNames(snapshot, status.waiting_for)), out),
     }
 }

@@ -14,7 +14,7 @@ use super::messages::services::some_nodes;
 use super::messages::{Disk, WithNames};
 use super::services::notes::{self, OBSTACLES_MAX};
 use super::services::row::{Condition, Row, rows};
-use super::snapshot::{Leaving, MountState, Snapshot};
+use super::snapshot::{Leaving, Snapshot};
 use super::trouble::{Reason, Subjects, Trouble, Troubles};
 use crate::api::report::{Health, PLANNED_MS};
 use crate::base::directives::Flags;
@@ -99,8 +99,9 @@ fn storage(snapshot: &Snapshot<'_>, emit: Emit<'_>) -> fmt::Result {
         let name = WithNames(snapshot, Disk(disk.index));
         emit(Trouble::DiskChange.after(grace_ms).of(disk.index.into()), format_args!("{name} {state}"))
     })?;
+    mounts(snapshot, emit)?;
     let blocked = match status.stage {
-        _ if status.gate_open.is_none() => Some((Trouble::NotJoined, START_MS)),
+        _ if !snapshot.storage_is_open() => Some((Trouble::NotJoined, START_MS)),
         _ if !status.quorate => Some((Trouble::NoQuorum, fence_ms(snapshot))),
         Stage::Committed => Some((Trouble::ViewNotActive, fence_ms(snapshot))),
         _ => None,
@@ -108,17 +109,23 @@ fn storage(snapshot: &Snapshot<'_>, emit: Emit<'_>) -> fmt::Result {
     if let Some((trouble, grace_ms)) = blocked {
         return emit(trouble.after(grace_ms), format_args!("{}", trouble.meaning()));
     }
-    for (mount, info) in agent.cluster.mounts.iter().zip(agent.mounts) {
-        // An attempt that follows a failure is part of the trouble, and one that hangs is as bad.
-        if matches!(info.state, MountState::Failed(_) | MountState::Mounting) {
-            emit(Trouble::Mount.after(START_MS), format_args!("{} is not mounted", mount.directory))?;
-        }
-    }
     plocks(snapshot, emit)?;
     let mut waiting = agent.lockspaces.iter().filter(|lockspace| lockspace.waits.is_some());
     waiting.try_for_each(|it| {
         emit(Trouble::Lockspace.after(START_MS), format_args!("lockspace {} grants no locks", it.name))
     })
+}
+
+/// The file systems that are missing behind an open gate, whatever the cause.
+fn mounts(snapshot: &Snapshot<'_>, emit: Emit<'_>) -> fmt::Result {
+    if !snapshot.storage_is_open() {
+        return Ok(());
+    }
+    for (index, (mount, _)) in snapshot.mounts().enumerate().filter(|(_, (_, info))| info.state.is_due()) {
+        let reason = Trouble::Mount.after(START_MS).of(index % u64::BITS as usize);
+        emit(reason, format_args!("{} is not mounted", mount.directory))?;
+    }
+    Ok(())
 }
 
 /// The reasons why POSIX locks wait, or may soon fail.

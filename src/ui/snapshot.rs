@@ -15,8 +15,8 @@ use crate::cluster::requests::{Departure, DepartureReason};
 use crate::cluster::services::{Overview, ServiceRefused};
 use crate::cluster::status::{DataStatus, DiskRole, NodeStatus, Stage, Status};
 use crate::cluster::trace::Trace;
-use crate::config::Cluster;
 use crate::config::defaults::MAX_PAUSE_MS;
+use crate::config::{Cluster, Mount};
 use crate::drv::mount::Fault;
 use crate::heuristics::{Note, Tracker};
 use crate::scsi::paths::PathCount;
@@ -52,6 +52,12 @@ pub struct AgentInfo<'a> {
     pub heuristics: &'a Tracker,
     /// State of the configured mounts, in the order of the configuration.
     pub mounts: &'a [MountInfo],
+    /// The shared file systems of /etc/fstab.
+    pub fstab: &'a [FstabMount],
+    /// The directory of a GFS2 that uses the DLM, and is mounted without `errors=panic`.
+    pub without_panic: Option<&'a str>,
+    /// The core has opened the gate, but the agent cannot record that for its successor in this boot.
+    pub lacks_boot_marker: bool,
     /// The lockspaces that this node's kernel is in, joining or leaving.
     pub lockspaces: &'a [LockspaceInfo],
     /// POSIX locks.
@@ -199,7 +205,20 @@ pub struct Counter {
     pub value: u64,
 }
 
-/// A mount of the configuration.
+/// A shared file system of /etc/fstab.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FstabMount {
+    /// Its line. Fields that are too long have lost their ends.
+    pub mount: Mount,
+    /// The line has no `noauto`.
+    pub is_automatic: bool,
+    /// The mount table has it.
+    pub is_mounted: bool,
+    /// The state that follows from these facts, and from the earlier ones.
+    pub info: MountInfo,
+}
+
+/// The state of a mount, with its age.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MountInfo {
     /// Its state.
@@ -224,6 +243,15 @@ pub enum MountState {
     Failed(Fault),
     /// Somebody unmounted it by hand.
     Unmounted,
+    /// Of /etc/fstab: it was unmounted, or systemd has not mounted it in time.
+    Missing,
+}
+
+impl MountState {
+    /// True if the file system is not mounted, and should be once the gate is open.
+    pub const fn is_due(self) -> bool {
+        !matches!(self, MountState::Mounted { .. } | MountState::Waiting(MountWait::Hand | MountWait::Noauto))
+    }
 }
 
 /// The condition that a mount waits for.
@@ -237,6 +265,10 @@ pub enum MountWait {
     Device,
     /// An operator must mount it: this agent runs with `--no-workload`.
     Hand,
+    /// Of /etc/fstab: systemd must mount it.
+    Systemd,
+    /// Of /etc/fstab: an operator must mount it.
+    Noauto,
 }
 
 /// The path of a block device by the kernel's name, which has at most 31 bytes (DISK_NAME_LEN) and a partition number.
@@ -408,10 +440,21 @@ impl<'a> Snapshot<'a> {
         self.agent.mismatches.iter().find(|(id, why)| *id == node && *why != Mismatch::Clone).map(|(_, why)| *why)
     }
 
+    /// The file systems of the configuration, then those of /etc/fstab.
+    pub fn mounts(&self) -> impl Iterator<Item = (&'a Mount, &'a MountInfo)> + use<'a> {
+        let configured = self.agent.cluster.mounts.iter().zip(self.agent.mounts);
+        configured.chain(self.agent.fstab.iter().map(|listed| (&listed.mount, &listed.info)))
+    }
+
+    /// Whether the gate has opened, and the boot marker says so.
+    pub fn storage_is_open(&self) -> bool {
+        self.status.gate_open.is_some() && !self.agent.lacks_boot_marker
+    }
+
     /// Whether shared storage may be mounted here. `gate`, `wait --active` and `mount` all give this answer.
     pub fn may_mount(&self) -> bool {
         // The view may be activated before this node is admitted.
-        self.status.stage == Stage::Active && self.status.gate_open.is_some() && self.agent.leaving.is_none()
+        self.status.stage == Stage::Active && self.storage_is_open() && self.agent.leaving.is_none()
     }
 
     /// Configured peers that we are not hearing from.

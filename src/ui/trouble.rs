@@ -58,6 +58,7 @@ troubles! {
     Standby, "standby", Degraded, "a standby could not take over";
     ServiceFault, "service-fault", Degraded, "a service needs attention";
     FileSystemErrors, "file-system-errors", Degraded, "a file system is marked as having errors";
+    NoPanic, "no-panic", Degraded, "a GFS2 is mounted without errors=panic";
     Frozen, "frozen", Degraded, "a service is frozen";
     ForeignKey, "foreign-key", Degraded, "a data disk has the key of another cluster";
     Mismatch, "mismatch", Degraded, "a node's frames are refused";

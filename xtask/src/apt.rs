@@ -42,12 +42,13 @@ const FOR_SYSTEMS: &[Need] = &[
     need("/usr/bin/qemu-img", "qemu-utils"),
 ];
 
-/// Required by the tests of resources.
+/// Required by the tests of resources and mounts.
 const FOR_RESOURCES: &[Need] = &[
     need("/usr/sbin/mke2fs", "e2fsprogs"),
     need("/sbin/mkfs.xfs", "xfsprogs"),
     need("/sbin/mkfs.btrfs", "btrfs-progs"),
     need("/usr/bin/ip", "iproute2"),
+    need("/lib/systemd/system-generators/systemd-fstab-generator", "systemd"),
 ];
 
 /// Required by the test of the Cockpit page. cockpit-bridge starts no service, and brings Cockpit's libraries.

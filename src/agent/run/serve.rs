@@ -89,6 +89,9 @@ impl Agent {
                 preempts: event_log.preempts(),
                 heuristics: tracker,
                 mounts: machine.workload.mounts(),
+                fstab: machine.workload.watcher().listed(),
+                without_panic: machine.workload.watcher().without_panic(),
+                lacks_boot_marker: machine.unmarked.is_some(),
                 lockspaces: &lockspace_info::gather(node, machine.lockspaces.as_ref()),
                 plocks: plock_report,
                 services: ServiceInfo {

@@ -4,15 +4,19 @@
 pub(crate) mod gate;
 pub(crate) mod leaving;
 pub(crate) mod mounts;
+pub(crate) mod watcher;
 
 use std::io::{self, PipeReader, Read};
 
 use rustix::process::{Pid, Signal};
 
+use super::storage::devices::emulated_path;
 use super::workload::mounts::Mounts;
+use super::workload::watcher::Watcher;
 use crate::base::limits::COMMAND_BYTES_MAX;
 use crate::config::heuristic::Argv;
 use crate::config::{self, Cluster};
+use crate::drv::mount::fstab;
 use crate::drv::os::{process, program};
 use crate::ui::MountInfo;
 
@@ -32,6 +36,7 @@ const CHUNK_BYTES: usize = 512;
 /// Mounts and program of this node.
 pub struct Workload {
     mounts: Mounts,
+    watcher: Watcher,
     /// `None` if no program is configured.
     program: Option<Program>,
     /// False if another system mounts and starts things.
@@ -59,18 +64,24 @@ impl Workload {
     /// that.
     pub fn new(cluster: &Cluster, emulate: Option<String>, wanted: bool, now_ms: u64) -> io::Result<Workload> {
         let mounts = Mounts::new(cluster, emulate.as_deref(), !wanted, now_ms)?;
+        let watcher = Watcher::start(emulated_path(emulate.as_deref().unwrap_or("/"), fstab::SHARED))?;
         let program = match &cluster.workload {
             config::Workload::Program(argv) if wanted => {
                 Some(Program { argv: argv.clone(), child: None, start_ms: None, output: None, kill_ms: None })
             }
             config::Workload::Program(_) | config::Workload::Nothing => None,
         };
-        Ok(Workload { mounts, program, wanted, gate_open: false, closing: false })
+        Ok(Workload { mounts, watcher, program, wanted, gate_open: false, closing: false })
     }
 
     /// State of the mounts, for the status.
     pub fn mounts(&self) -> &[MountInfo] {
         self.mounts.info()
+    }
+
+    /// The mounts that others make.
+    pub fn watcher(&self) -> &Watcher {
+        &self.watcher
     }
 
     /// Starts the workload after the gate has opened, unless the node is leaving.
@@ -127,6 +138,7 @@ impl Workload {
     /// Makes all progress that is possible without blocking.
     pub fn turn(&mut self, now_ms: u64) {
         self.mounts.turn(now_ms);
+        self.watcher.turn(self.gate_open, now_ms);
         let Some(program) = &mut self.program else { return };
         if program.kill_ms.is_some_and(|kill_ms| now_ms >= kill_ms) {
             program.kill();
@@ -150,6 +162,7 @@ impl Workload {
     /// Checks needed only once per second: whether the program has ended, and whether mounts have changed.
     pub fn poll_children(&mut self, now_ms: u64) {
         self.mounts.poll_table(now_ms);
+        self.watcher.poll();
         if let Some(program) = &mut self.program {
             program.reap(now_ms);
         }

@@ -365,7 +365,8 @@ impl Plan {
                 log::warn!(
                     "mount {directory}: unmounted by another process; run `quorate mount {directory}` to mount it again"
                 );
-                self.set(index, MountState::Unmounted, now_ms);
+                let state = if self.by_hand { MountState::Waiting(MountWait::Hand) } else { MountState::Unmounted };
+                self.set(index, state, now_ms);
             }
             (false, true) => {
                 log::info!("mount {directory}: mounted by another process");
@@ -462,5 +463,7 @@ mod tests {
         assert_eq!((plan.due(10), states(&plan)), (None, [MountState::Waiting(MountWait::Hand); 2]));
         plan.table_read(0, true, 20, &known.mounts[0]);
         assert_eq!(plan.info[0], MountInfo { state: MountState::Mounted { took_ms: None }, since_ms: 20 });
+        plan.table_read(0, false, 30, &known.mounts[0]);
+        assert!(!plan.info[0].state.is_due());
     }
 }

@@ -21,6 +21,9 @@ pub struct WaitCommand {
     /// until all evicted nodes are proven fenced, and shared storage may be used
     #[argh(switch)]
     pub active: bool,
+    /// as --active, then until the shared file systems are mounted, except those with noauto
+    #[argh(switch)]
+    pub mounted: bool,
     /// until there is quorum
     #[argh(switch)]
     pub quorate: bool,
@@ -46,11 +49,12 @@ impl WaitCommand {
     pub fn run(&self) -> Exit {
         let wait = Wait::new("quorate wait", self.timeout.unwrap_or(u64::MAX));
         let goal = match (self.active || self.service.is_some(), self.quorate) {
+            _ if self.mounted => Goal::Mounted,
             (true, _) => Goal::Active,
             (false, true) => Goal::Quorate,
             (false, false) if self.disks => return self.await_disks(wait),
             (false, false) => {
-                eprintln!("quorate wait: use --active, --quorate, --disks or --service");
+                eprintln!("quorate wait: use --active, --mounted, --quorate, --disks or --service");
                 return Exit::Usage;
             }
         };

@@ -24,10 +24,8 @@ use crate::disk::Expect;
 
 /// The package that `repack.sh` builds.
 const REPACKED: &str = "/run/quorate-copy.deb";
-/// Without `errors=panic`, Linux before 6.19 releases a lock whose data it has failed to write (`do_xmote` in
-/// fs/gfs2/glock.c). Without the last option, systemd gives up a disk that is 90 s late, as after a power cut.
-const GFS2_OPTIONS: &str = "noatime,nosuid,nodev,errors=panic,_netdev,nofail,\
-                            x-systemd.requires=quorate-active.target,x-systemd.device-timeout=0";
+/// The package's generator adds the rest. With `nofail`, the line cannot hold up a boot without the package.
+const GFS2_OPTIONS: &str = "noatime,nosuid,nodev,errors=panic,nofail";
 
 /// The starting point of a configuration.
 pub enum Origin {
@@ -328,13 +326,15 @@ impl Planner<'_> {
             for module in machine.all("watchdog").into_iter().filter(|_| !system::leaves_watchdog(machine)) {
                 command += &append(&format!("{module} # watchdog"), "/etc/quorate/modules");
             }
-            command += "systemctl enable quorate.service\n";
-        } else if !command.is_empty() {
-            // The generator reads the settings. On a new node `enable` runs it.
-            command += "systemctl daemon-reload\n";
+            command += "systemctl enable --no-reload quorate.service\n";
         }
+        let has_new_settings = !command.is_empty();
         if machine.installed().as_deref() != Some(self.cluster) {
             command += &format!("quorate config compile {SOURCE} -o /etc/quorate/config\n");
+        }
+        if has_new_settings {
+            // The generator reads the settings, and /etc/fstab once the machine has a configuration.
+            command += "systemctl daemon-reload\n";
         }
         let is_old = !command.is_empty() || machine.has("old-initramfs") || self.allow(machine).is_some();
         is_old.then(|| command + "/usr/lib/quorate/refresh-initramfs")
@@ -359,7 +359,7 @@ impl Planner<'_> {
             append(&format!("LABEL={} {directory} gfs2 {GFS2_OPTIONS} 0 0", self.storage.gfs2_label()), "/etc/fstab");
         plan.on_each(self.machines, &format!("Add {directory} to /etc/fstab"), Action::Run, &|machine| {
             lacks_fstab_line(self.storage.choices, machine)
-                .then(|| format!("mkdir -p {directory}\n{line}sync /etc/fstab"))
+                .then(|| format!("mkdir -p {directory}\n{line}sync /etc/fstab\nquorate child before-mount {directory}"))
         });
     }
 

@@ -9,7 +9,7 @@ use crate::base::LockspaceName;
 use crate::drv::file_error::{FileError, path};
 
 /// Contains a directory for each GFS2.
-pub(super) const GFS2_DIR: &str = "/sys/fs/gfs2";
+pub(super) const GFS2_DIR: &str = crate::drv::mount::gfs2::SYSFS;
 /// More file systems than a node mounts. Beyond that, some would be acknowledged repeatedly.
 const ANSWERED_MAX: usize = super::SEEN_MAX;
 

@@ -310,6 +310,9 @@ pub fn gate_line<'a>(snapshot: &'a Snapshot<'a>) -> Option<impl Display + 'a> {
             let status = self.0.status;
             match status.self_fence {
                 Some(why) => write!(f, "Resetting this machine: {}.", WithNames(self.0, why)),
+                None if self.0.agent.lacks_boot_marker => {
+                    f.write_str("The gate is closed, because the agent cannot write in /run/quorate. Is /run full?")
+                }
                 None if status.waiting_for == Waiting::Nothing => {
                     f.write_str("The gate is closed, and about to open: nothing is missing.")
                 }
@@ -317,9 +320,9 @@ pub fn gate_line<'a>(snapshot: &'a Snapshot<'a>) -> Option<impl Display + 'a> {
             }
         }
     }
-    match (snapshot.status.gate_open, snapshot.status.self_fence) {
-        (Some(_), None) => None,
-        (None, None) if snapshot.agent.leaving.is_some() => None,
+    match (snapshot.storage_is_open(), snapshot.status.self_fence) {
+        (true, None) => None,
+        (false, None) if snapshot.agent.leaving.is_some() => None,
         _ => Some(Line(snapshot)),
     }
 }

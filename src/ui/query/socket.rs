@@ -63,16 +63,19 @@ pub enum Goal {
     Quorate,
     /// The view is active and the gate open.
     Active,
+    /// As `Active`, and all shared file systems are mounted that should be.
+    Mounted,
 }
 
 impl Goal {
-    const ALL: [Goal; 3] = [Goal::Member, Goal::Quorate, Goal::Active];
+    const ALL: [Goal; 4] = [Goal::Member, Goal::Quorate, Goal::Active, Goal::Mounted];
 
     const fn as_str(self) -> &'static str {
         match self {
             Goal::Member => "member",
             Goal::Quorate => "quorate",
             Goal::Active => "active",
+            Goal::Mounted => "mounted",
         }
     }
 }

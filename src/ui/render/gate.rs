@@ -9,7 +9,7 @@ use super::super::wrap::Wrap;
 use super::mounts;
 
 fn line(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    match snapshot.status.gate_open {
+    match snapshot.status.gate_open.filter(|_| snapshot.storage_is_open()) {
         Some(view) if snapshot.may_mount() => writeln!(out, "Gate: open since view {}", view.number()),
         Some(_) if snapshot.agent.leaving.is_some() => {
             writeln!(out, "Gate: closed again, this node is leaving the cluster")

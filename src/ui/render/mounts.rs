@@ -1,4 +1,4 @@
-//! The mounts of the configuration, as part of `status`.
+//! The mounts of the configuration and of /etc/fstab, as part of `status`.
 
 use core::fmt::{self, Display, Formatter, Write};
 
@@ -12,19 +12,14 @@ use crate::config::Mount;
 /// Longer than a mount takes when it waits for another node's journal to be replayed.
 const SLOW_MS: u64 = 60_000;
 
-/// The mounts with their state.
-fn rows<'a>(snapshot: &Snapshot<'a>) -> impl Iterator<Item = (&'a Mount, &'a MountInfo)> {
-    snapshot.agent.cluster.mounts.iter().zip(snapshot.agent.mounts)
-}
-
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    for (mount, info) in rows(snapshot) {
+    for (mount, info) in snapshot.mounts() {
         let age = Age(snapshot.agent.now_ms.saturating_sub(info.since_ms));
         let since = When(snapshot, info.since_ms);
         write!(out, "Mounts: {} {}", mount.directory, word(info.state))?;
         match info.state {
             MountState::Waiting(_) => {}
-            MountState::Failed(_) | MountState::Unmounted => write!(out, " {since}")?,
+            MountState::Failed(_) | MountState::Unmounted | MountState::Missing => write!(out, " {since}")?,
             MountState::Mounting => write!(out, " for {age}")?,
             MountState::Mounted { took_ms: None } => write!(out, " {since}")?,
             MountState::Mounted { took_ms: Some(ms) } => write!(out, " {since}, took {}", Age(ms.into()))?,
@@ -40,7 +35,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
 
 pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
     json.list("mounts", |list| {
-        rows(snapshot).try_for_each(|(mount, info)| {
+        snapshot.mounts().try_for_each(|(mount, info)| {
             list.object("", |row| {
                 row.text("device", &mount.device)?;
                 row.text("directory", &mount.directory)?;
@@ -61,11 +56,11 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
 
 const fn word(state: MountState) -> &'static str {
     match state {
+        MountState::Unmounted | MountState::Missing | MountState::Waiting(MountWait::Noauto) => "unmounted",
         MountState::Waiting(_) => "waiting",
         MountState::Mounting => "mounting",
         MountState::Mounted { .. } => "mounted",
         MountState::Failed(_) => "failed",
-        MountState::Unmounted => "unmounted",
     }
 }
 
@@ -82,6 +77,15 @@ fn reason<'a>(snapshot: &Snapshot<'a>, mount: &'a Mount, info: &MountInfo) -> Op
                 MountState::Waiting(MountWait::Hand) => {
                     write!(f, "this agent does not mount; use `quorate mount {}`", mount.directory)
                 }
+                MountState::Waiting(MountWait::Systemd) => {
+                    write!(f, "waiting for systemd; see `systemctl status {}`", mount.directory)
+                }
+                MountState::Waiting(MountWait::Noauto) => f.write_str("/etc/fstab has it mounted on request only"),
+                MountState::Missing => write!(
+                    f,
+                    "`systemctl start {}` mounts it. If it has left /etc/fstab, run `systemctl daemon-reload`",
+                    mount.directory
+                ),
                 MountState::Mounting if crate::config::mount::uses_dlm(&mount.kind) => {
                     f.write_str("waiting for the kernel; see `lockspaces`")?;
                     // docs/internals/protocol/lockspaces.md, "A mount that never ends".

@@ -121,6 +121,7 @@ fn storage(snapshot: &Snapshot<'_>) -> &'static str {
         _ if status.self_fence.is_some() => "must not be used; this machine is about to reset itself",
         _ if has_left(snapshot) => "must not be used; this node has left the cluster",
         _ if snapshot.agent.leaving.is_some() => "must not be used; this node is leaving the cluster",
+        _ if snapshot.agent.lacks_boot_marker => "must not be used, because the agent cannot write in /run/quorate",
         None => "must not be used on this node yet",
         Some(_) if !status.quorate => "blocked; without quorum, new mounts and locks wait",
         Some(_) if status.stage != Stage::Active => "in use, but new mounts wait until the new view is active",

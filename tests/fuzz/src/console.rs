@@ -75,6 +75,9 @@ pub fn with_snapshot<T>(
         in_kernel_domain: false,
         failed_hook: None,
         has_watchdog: true,
+        fstab: &[],
+        without_panic: None,
+        lacks_boot_marker: false,
         refused_config: None,
         emulated,
     };

@@ -17,6 +17,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::wire::Wire;
 use crate::worker;
 
+/// The flag of mount(2), for which rustix has a function of its own.
+const MS_REMOUNT: u32 = 32;
 /// The interval between signals to the worker: about as long as it waits for a lock that four other nodes want too.
 const NUDGE_EVERY: Duration = Duration::from_millis(70);
 
@@ -178,6 +180,7 @@ fn mount_options(options: &str) -> (MountFlags, String) {
             "noatime" => flags |= MountFlags::NOATIME,
             "nodiratime" => flags |= MountFlags::NODIRATIME,
             "relatime" => flags |= MountFlags::RELATIME,
+            "remount" => flags |= MountFlags::from_bits_retain(MS_REMOUNT),
             "sync" => flags |= MountFlags::SYNCHRONOUS,
             other => rest.push(other),
         }

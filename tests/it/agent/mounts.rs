@@ -131,6 +131,7 @@ fn mounts_are_made_in_their_order_before_the_workload_starts() {
     assert!(printed.starts_with(&format!("{storage} is unmounted; the kernel took ")), "{printed}");
     let unmounted = gate.wait_state("unmounted");
     assert_eq!(unmounted["reason"], "by hand; `quorate mount /storage` mounts it again");
+    assert!(gate.ask(&["check"]).1.contains("/storage is not mounted"));
 
     // An admin mounts both again.
     let again = |gate: &Gate, directory: &str| {
@@ -207,4 +208,38 @@ fn nothing_is_mounted_before_the_gate_is_open() {
         "{why}"
     );
     assert!(!gate.lab.dir.join("here").exists());
+}
+
+#[test]
+fn the_lines_of_fstab_are_watched_and_never_mounted() {
+    if !has_root() {
+        return;
+    }
+    let gate = Gate::start("mounts-fstab", 1, |_, _| ());
+    let storage = gate.path("storage");
+    let list = |text: &str| {
+        std::fs::create_dir_all(gate.path("run/quorate")).unwrap();
+        std::fs::write(gate.path("draft"), text).unwrap();
+        std::fs::rename(gate.path("draft"), gate.path("run/quorate/fstab")).unwrap();
+    };
+    let is_missed = || {
+        let status: Value = serde_json::from_str(&gate.ask(&["status", "--json"]).1).unwrap();
+        status["health"]["reasons"].as_array().unwrap().iter().any(|reason| reason["kind"] == "mount")
+    };
+    let wait_for_mounts = || gate.ask(&["wait", "--mounted", "--timeout", "0"]).0;
+    assert_eq!(gate.ask(&["wait", "--active", "--timeout", "60"]).0, Some(0));
+    list(&format!("none {storage} tmpfs defaults\nnone /elsewhere tmpfs noauto\n"));
+    gate.wait_state("waiting");
+    assert_eq!((is_missed(), wait_for_mounts()), (true, Some(7)));
+
+    assert_eq!(gate.ask(&["mount", &format!("/dev/null:{storage}"), "--type", "tmpfs"]).0, Some(0));
+    gate.wait_state("mounted");
+    assert_eq!((is_missed(), wait_for_mounts()), (false, Some(0)));
+
+    assert_eq!(gate.quorate(&["umount", &storage]).0, Some(0));
+    assert!(gate.wait_state("unmounted")["reason"].as_str().unwrap().starts_with("`systemctl start /"));
+    assert_eq!((is_missed(), wait_for_mounts()), (true, Some(7)));
+
+    list("");
+    wait_until("the line is forgotten", || !is_missed());
 }

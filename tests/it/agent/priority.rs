@@ -40,6 +40,7 @@ fn threads_for_heartbeats_and_disks_have_real_time_priority() {
         of("disk0", urgent),
         of("config", ORDINARY),
         of("config-file", ORDINARY),
+        of("mounts", ORDINARY),
         of("uplink", ORDINARY),
         of("zone", ORDINARY),
     ]);

@@ -264,8 +264,11 @@ fn every_state_of_mounts_and_lockspaces_is_shown() {
     let errnos = [1, 2, 5, 6, 12, 15, 16, 17, 19, 22, 30, 49, 52, 53, 87, 117, 200].map(Fault::Kernel);
     let faults = [Fault::Directory(20), Fault::Directory(30), Fault::Occupied, Fault::Ambiguous, Fault::Start(11)];
     let faults = errnos.into_iter().chain(faults).chain([Fault::Lost]);
-    let waits = [MountWait::Gate, MountWait::Turn, MountWait::Device, MountWait::Hand].map(MountState::Waiting);
-    let others = [MountState::Mounting, MountState::Unmounted, MountState::Mounted { took_ms: None }];
+    let waits =
+        [MountWait::Gate, MountWait::Turn, MountWait::Device, MountWait::Hand, MountWait::Systemd, MountWait::Noauto]
+            .map(MountState::Waiting);
+    let others =
+        [MountState::Mounting, MountState::Unmounted, MountState::Missing, MountState::Mounted { took_ms: None }];
     let states = waits.into_iter().chain(others).chain([MountState::Mounted { took_ms: Some(1_234) }]);
     let mut all = String::new();
     let just_now = states.chain(faults.map(MountState::Failed)).map(|state| (state, 90_000));

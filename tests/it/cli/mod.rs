@@ -3,6 +3,7 @@
 mod answers;
 mod check_disk;
 mod client;
+mod fstab;
 mod health;
 mod plocks;
 mod pr_commands;

@@ -38,6 +38,20 @@ fn may_mount_answers_with_the_reason_of_a_closed_gate() {
 }
 
 #[test]
+fn the_gate_counts_as_closed_without_its_boot_marker() {
+    with(&active(), &cluster(), |snapshot| {
+        let snapshot = &Snapshot { agent: &AgentInfo { lacks_boot_marker: true, ..*snapshot.agent }, ..*snapshot };
+        for query in ["may mount", "wait active", "wait mounted"] {
+            let reply = scene::reply::<()>(query, snapshot);
+            assert!(reply.state == State::Waiting && reply.text.contains("/run/quorate"), "{reply:?}");
+        }
+        let mut status = String::new();
+        render(Topic::Status, Form::Text, snapshot, &mut status).unwrap();
+        assert!(status.starts_with("Health: critical") && status.contains("Storage: must not"), "{status}");
+    });
+}
+
+#[test]
 fn console_and_socket_give_the_same_answer() {
     let cluster = cluster();
     with(&active(), &cluster, |snapshot| {

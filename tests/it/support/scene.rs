@@ -379,6 +379,9 @@ pub fn with_plocks<T>(
         in_kernel_domain: false,
         failed_hook: None,
         has_watchdog: true,
+        fstab: &[],
+        without_panic: None,
+        lacks_boot_marker: false,
         refused_config: None,
         emulated: false,
     };

@@ -17,6 +17,8 @@ pub const TOGETHER_WITHIN: Duration = Duration::from_secs(180);
 
 /// The message that the agent logs before it resets the machine.
 pub const RESETS: &str = "self-fence: ";
+/// The kernel's words when a GFS2 with `errors=panic` meets an error (`gfs2_withdraw` in fs/gfs2/util.c).
+pub const GFS2_PANICS: &str = "panic requested";
 /// The first message of an agent that is the init of its machine.
 pub const BOOTS: &str = "running as PID 1";
 /// The message of every agent that has chosen its incarnation.

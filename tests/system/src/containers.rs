@@ -97,7 +97,7 @@ pub fn package() -> Result<()> {
         story.step("a removal lets the node leave, and warns of /etc/fstab", |story| {
             nodes.boot(3)?;
             watch.together(&watch.ids())?;
-            nodes.shell(1, "echo none /mnt tmpfs nofail,x-systemd.requires=quorate-active.target >/etc/fstab")?;
+            nodes.shell(1, "echo /dev/none /mnt gfs2 defaults >/etc/fstab")?;
             let output = nodes.shell(1, "dpkg --purge quorate && rm -f /etc/quorate/node && rmdir /etc/quorate")?;
             ensure!(output.contains("/etc/fstab"), "there is no warning in:\n{output}");
             story.saw(output);

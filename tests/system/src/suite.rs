@@ -68,6 +68,7 @@ const IN_VMS: &[(&str, Tier, &str)] = &[
     // Its kernel cancels a wait, and passes those of NFS clients on. It takes minutes to boot.
     ("vm::locks-on-debian-13", Subject, "locks --only signals --only nfs"),
     ("vm::formed", Subject, "formed"),
+    ("vm::fstab", Subject, "fstab"),
     ("vm::thin-pool", Subject, "thin-pool"),
     ("vm::thin-pool-on-debian-12", Subject, "thin-pool --suite bookworm"),
     ("vm::setup", Subject, "setup --open-iscsi"),

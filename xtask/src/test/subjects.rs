@@ -45,8 +45,8 @@ pub const SUBJECTS: &[Subject] = &[
         name: "file systems",
         paths: "src/cluster/lockspaces/ src/cluster/plocks/ src/agent/dlm/ src/agent/workload/ src/drv/dlm/ \
                 src/drv/mount src/cli/mount tests/system/src/vm/gfs2/ tests/system/src/vm/locks/ \
-                tests/system/src/vm/volumes/",
-        tests: "vm::gfs2 vm::formed vm::locks vm::volumes",
+                tests/system/src/vm/volumes/ src/cli/fstab/ tests/system/src/vm/formed/",
+        tests: "vm::gfs2 vm::formed vm::fstab vm::locks vm::volumes",
     },
     Subject {
         name: "services",
@@ -78,7 +78,8 @@ pub const SUBJECTS: &[Subject] = &[
         paths: "dist/debian/ dist/quorate.spec xtask/src/package/ src/agent/host/ src/agent/net/cards src/drv/net/ \
                 src/cli/child src/cli/system tests/system/src/containers tests/system/src/vm/debian \
                 tests/system/src/vm/setup/guest",
-        tests: "release containers::package vm::debian vm::networks vm::own-card vm::open-iscsi vm::like-rhel",
+        tests: "release containers::package vm::debian vm::fstab vm::networks vm::own-card vm::open-iscsi \
+                vm::like-rhel",
     },
     Subject {
         name: "images",

@@ -159,6 +159,12 @@ pub const SCENARIOS: &[Scenario] = &[
         run: |run, story| formed::run(run, story, "", &formed::GFS2),
     },
     Scenario {
+        name: "fstab",
+        what: "any GFS2 of /etc/fstab is mounted, guarded and watched",
+        trials: || names(&formed::FSTAB),
+        run: |run, story| formed::run(run, story, formed::SECOND_GFS2, &formed::FSTAB),
+    },
+    Scenario {
         name: "thin-pool",
         what: "a service's synced files outlast a full thin pool",
         trials: || names(&formed::THIN_POOL),

@@ -22,6 +22,17 @@ type Trial = (&'static str, &'static str);
 
 pub const GFS2: [Trial; 2] = [("works", include_str!("works.txt")), ("pause", include_str!("pause.txt"))];
 
+/// Adds a GFS2 on a shared volume, and a service that requires /storage.
+pub const SECOND_GFS2: &str = include_str!("fstab/volume.txt");
+/// The last trial leaves two nodes.
+pub const FSTAB: [Trial; 5] = [
+    ("stop", include_str!("fstab/stop.txt")),
+    ("options", include_str!("fstab/options.txt")),
+    ("missing", include_str!("fstab/missing.txt")),
+    ("no-quorum", include_str!("fstab/no-quorum.txt")),
+    ("removal", include_str!("fstab/removal.txt")),
+];
+
 /// Adds a service on a thin LUN.
 pub const THIN_LUN: &str = include_str!("thin-pool/service.txt");
 pub const THIN_POOL: [Trial; 2] = [
@@ -43,7 +54,7 @@ pub const THIN_POOL: [Trial; 2] = [
     ),
 ];
 
-const PACKAGES: &str = "open-iscsi lvm2 e2fsprogs xfsprogs sg3-utils less nano";
+const PACKAGES: &str = "open-iscsi lvm2 lvm2-lockd e2fsprogs xfsprogs sg3-utils less nano";
 const DISK_BYTES: u64 = 400 << 20;
 /// Below the ports that the kernel hands out.
 const FIRST_PORT: u16 = 23260;

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use quorate_guest::check::Report;
 use quorate_lab::machines::BOOT_WITHIN;
 use quorate_lab::story::Story;
-use quorate_lab::watch::{BOOTS, RESETS};
+use quorate_lab::watch::{BOOTS, GFS2_PANICS, RESETS};
 use quorate_lab::watch::{Marks, Members};
 
 use super::stage::{LastRecord, RECOVERED_WITHIN, Stage};
@@ -193,6 +193,9 @@ pub fn rise(story: &mut Story, stage: &Stage<'_>, fallen: &Fallen) -> Result<()>
         let why = printed.lines().find_map(|line| line.split_once(RESETS)).map(|(_, why)| why.trim().to_owned());
         match (fault, why) {
             (Fault::Pause | Fault::Cut, Some(why)) => story.saw(format_args!("node {id} has fenced itself: {why}")),
+            (Fault::Pause | Fault::Cut, None) if printed.contains(GFS2_PANICS) => {
+                story.saw(format_args!("node {id} has panicked, because the disk refused a write"));
+            }
             // The watchdog was not fed while the agent's loop was stalled.
             (Fault::Pause, None) => story.saw(format_args!("node {id} was reset by its watchdog")),
             (Fault::Cut, None) => anyhow::bail!("node {id} rebooted without logging a reason for the reset"),

@@ -64,6 +64,12 @@ fn leaves_its_journal(release: &str) -> Result<bool> {
     Ok((major, minor) >= (6, 19))
 }
 
+/// Until its next mount, the node has the option that an administrator may choose in place of `errors=panic`.
+fn allow_withdrawal(stage: &Stage<'_>, node: u8) -> Result<()> {
+    let (directory, options) = (stage.directory().into(), "remount,noatime,errors=withdraw".into());
+    stage.ask(node, &Command::Mount { device: "none".into(), directory, kind: "gfs2".into(), options }).map(drop)
+}
+
 /// Makes GFS2 withdraw. The reply may come late, or never.
 fn withdraw(story: &Story, stage: &Stage<'_>, node: u8) -> Result<Asked> {
     let file = format!("/sys/fs/gfs2/{}:{FILE_SYSTEM}/withdraw", stage.watch.cluster.name);
@@ -83,6 +89,7 @@ fn resets(
     let left = watch.but(&[node]);
     // Linux 7.3 fails with a BUG in `finish_xmote` (fs/gfs2/glock.c) if another node requests a lock at this moment.
     stage.rest(&ids)?;
+    allow_withdrawal(stage, node)?;
     let (journal, console, lines) = (stage.journal(node)?, watch.marks(), stage.marks()?);
     let file = |name: &str| format!("{}/{name}", stage.directory());
     // Synced, but still only in the journal.
@@ -118,6 +125,7 @@ fn stays(story: &mut Story, stage: &Stage<'_>, node: u8) -> Result<()> {
     let (watch, ids) = (stage.watch, stage.ids());
     let left = watch.but(&[node]);
     let before = watch.together(&ids)?;
+    allow_withdrawal(stage, node)?;
     let (journal, console, lines) = (stage.journal(node)?, watch.marks(), stage.marks()?);
     let since = Instant::now();
     let asked = withdraw(story, stage, node)?;

@@ -8,6 +8,7 @@ use quorate_lab::vm::console::{self, KERNEL_BANNER};
 use quorate_lab::vm::lab::Which;
 use quorate_lab::vm::relay::Path;
 use quorate_lab::wait;
+use quorate_lab::watch::GFS2_PANICS;
 
 use super::admin::Admin;
 use super::{MACHINES, THREE};
@@ -17,9 +18,7 @@ const PAGE: &str = "operations.md";
 const GFS2: &str = "gfs2.md";
 /// Checks the file that the reader of first-cluster.md writes.
 const HAS_DATA: &str = "grep hello /storage/greeting";
-/// The message of `gfs2_withdraw` in fs/gfs2/util.c with `errors=panic`.
-const PANICS: &str = "panic requested";
-/// Its message without that option.
+/// The message of `gfs2_withdraw` in fs/gfs2/util.c without `errors=panic`.
 const WITHDRAWS: &str = "about to withdraw";
 /// The disk with which the cluster begins.
 const FIRST: Which = Which::Data;
@@ -77,11 +76,14 @@ fn panics_after_failed_write(story: &Story, admin: &mut Admin<'_>) -> Result<()>
     admin.lab.set_path(&[vm], FIRST, Path::Errors)?;
     let last_words = wait::until("the end of node 1", admin.lab.boot_within(), || {
         let text = console::text(&log.since(start)?);
-        Ok([PANICS, WITHDRAWS, KERNEL_BANNER].into_iter().filter_map(|words| Some((text.find(words)?, words))).min())
+        Ok([GFS2_PANICS, WITHDRAWS, KERNEL_BANNER]
+            .into_iter()
+            .filter_map(|words| Some((text.find(words)?, words)))
+            .min())
     });
     admin.lab.set_path(&[vm], FIRST, Path::Good)?;
     let (_, words) = last_words?;
-    ensure!(words == PANICS, "the console of node 1 shows `{words}` before any panic");
+    ensure!(words == GFS2_PANICS, "the console of node 1 shows `{words}` before any panic");
     ensure!(admin.check(2, "cat /storage/synced")? == synced, "the synced write of node 1 is lost");
     story.saw("its kernel panics, and node 2 reads its last file");
     admin.share_storage(story, &THREE)

@@ -1,0 +1,121 @@
+//! What the package's generator and mount helpers make of /etc/fstab, with systemd's real generator and a real ext4.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use crate::support::namespace::inside;
+
+/// An empty /etc, no systemd that runs, and a disk for mount points on /srv.
+const MACHINE: &str = "mount -t tmpfs none /run; truncate -s 8M /run/disk; mkfs.ext4 -q /run/disk; \
+                       mount /run/disk /srv; mount -t tmpfs none /etc; mkdir -p /run/early /etc/systemd/system";
+
+/// Runs `quorate child`, which must succeed without a warning.
+#[track_caller]
+fn child(arguments: &[&str]) -> String {
+    let output = Command::new(env!("CARGO_BIN_EXE_quorate")).arg("child").args(arguments).output().unwrap();
+    assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap().trim_end().into()
+}
+
+#[track_caller]
+fn sh(commands: &str) {
+    assert!(Command::new("sh").args(["-ec", commands]).status().unwrap().success(), "{commands}");
+}
+
+fn is_writable(directory: &str) -> bool {
+    let probe = Path::new(directory).join("probe");
+    fs::create_dir(&probe).and_then(|()| fs::remove_dir(&probe)).is_ok()
+}
+
+#[derive(Debug, PartialEq)]
+enum Treatment {
+    Mounted,
+    OnRequest,
+    UnitKept,
+    Ignored,
+}
+
+#[test]
+fn every_shared_line_gets_a_unit_behind_the_gate() {
+    use Treatment::{Ignored, Mounted, OnRequest, UnitKept};
+    if !inside(MACHINE) {
+        return;
+    }
+    sh("mkdir /srv/real; ln -s real /srv/link; cd /etc/systemd/system; ln -s /dev/null masked.mount; touch own.mount");
+    for (line, unit, want) in [
+        ("/dev/a /a gfs2 defaults 0 2", "a", Mounted),
+        ("LABEL=c:a\t//a/ gfs2", "a", Mounted),
+        ("/dev/a /a ocfs2 noatime", "a", Mounted),
+        ("/dev/a /a ocfs2.quorate noauto,auto", "a", Mounted),
+        ("/dev/a /a gfs2 ro\n/dev/b /a gfs2 noauto", "a", Mounted),
+        (r"/dev/a /srv/link/my\040ä gfs2 ro", r"srv-real-my\x20\xc3\xa4", Mounted),
+        ("/b/x /a none bind\n/dev/b /b gfs2", "a", Mounted),
+        ("/dev/b /b gfs2\nnone /b/a tmpfs", "b-a", Mounted),
+        ("/dev/a /a gfs2 noauto", "a", OnRequest),
+        ("/dev/a /a gfs2 x-systemd.automount", "a", OnRequest),
+        ("/dev/a /masked gfs2 defaults", "masked", UnitKept),
+        ("/dev/a /own gfs2 defaults", "own", UnitKept),
+        ("/dev/a /a gfs2 lockproto=lock_nolock", "a", Ignored),
+        ("/dev/a /a ext4 defaults", "a", Ignored),
+        ("/dev/a /a ext4 ro\n/dev/b /a gfs2 noauto", "a", Ignored),
+        ("/dev/b /b gfs2\n/bb /a none bind", "a", Ignored),
+        ("/b /a gfs2 bind", "a", Ignored),
+        (" #/dev/a /a gfs2 defaults", "a", Ignored),
+    ] {
+        sh("rm -rf /run/early/*");
+        fs::write("/etc/fstab", line).unwrap();
+        child(&["mount-units", "/run/early"]);
+        let link = |directory: &str| fs::read_link(format!("/run/early/{directory}/{unit}.mount")).ok();
+        let text = fs::read_to_string(format!("/run/early/{unit}.mount")).ok();
+        let list = fs::read_to_string("/run/quorate/fstab").unwrap();
+        let listed = list.lines().filter(|line| !line.starts_with("/dev/b /b ")).count();
+        let treatment = match (listed, text.is_some(), link("quorate.service.wants").is_some()) {
+            (1, true, true) => Mounted,
+            (1, true, false) => OnRequest,
+            (1, false, true) => UnitKept,
+            (0, false, false) => Ignored,
+            mixed => panic!("{line}: {mixed:?}"),
+        };
+        assert_eq!(treatment, want, "{line}");
+        assert_eq!(link("remote-fs.target.requires"), (want != Ignored).then(|| "/dev/null".into()), "{line}");
+        let Some(text) = text else { continue };
+        let has = |key, value| text.lines().any(|setting| setting.starts_with(key) && setting.contains(value));
+        assert!(has("Requires=", "quorate-active.target") && has("After=", "quorate-active.target"), "{text}");
+        assert!(!has("Before=", "-fs.target") && !text.contains("fsck"), "{text}");
+        assert_eq!(has("Type=", "ocfs2.quorate"), line.contains("ocfs2"), "{text}");
+    }
+}
+
+#[test]
+fn a_listed_directory_takes_no_files_while_it_is_bare() {
+    if !inside(MACHINE) {
+        return;
+    }
+    sh("cd /srv; mkdir -p a/inner b bound own unlisted; chattr +i own
+        printf '/dev/a /srv/%s gfs2\\n' a a/inner b own >/etc/fstab; echo /srv/a/x /srv/bound none bind >>/etc/fstab");
+    assert_eq!(child(&["before-gfs2-mount", "/srv/a/", "rw"]), "rw,errors=panic,lockproto=lock_dlm");
+    assert_eq!(child(&["before-gfs2-mount", "/srv/unlisted", "rw"]), "rw,errors=panic");
+    assert_eq!(fs::read_to_string("/run/quorate/fstab").unwrap().lines().count(), 5, "the list follows an edit");
+    assert!(!is_writable("/srv/bound"));
+    for directory in ["/srv/a/inner", "/srv/b", "/srv/own"] {
+        child(&["before-mount", directory]);
+    }
+    assert_eq!(["/srv/a", "/srv/b", "/srv/a/inner", "/srv/unlisted"].map(is_writable), [false, false, true, true]);
+
+    sh("sed -i '/srv.b /d' /etc/fstab");
+    child(&["before-mount", "/srv/a"]);
+    assert_eq!(["/srv/a", "/srv/b"].map(is_writable), [false, true]);
+    child(&["unprotect-mount-points"]);
+    assert_eq!(["/srv/a", "/srv/own"].map(is_writable), [true, false]);
+}
+
+#[test]
+fn a_mounted_file_system_never_gets_the_flag() {
+    if !inside(MACHINE) {
+        return;
+    }
+    sh("mkdir /srv/a /srv/root; mount --bind /srv/root /srv/a; echo /dev/a /srv/a gfs2 >/etc/fstab");
+    child(&["before-mount", "/srv/a"]);
+    assert!(is_writable("/srv/a"));
+}
