@@ -202,6 +202,8 @@ pub enum Fault {
     Upgraded,
     /// The file system has no journal, and was not unmounted.
     Unclean,
+    /// Only for a probe: a file system that the service requires is not mounted yet, and nothing is wrong so far.
+    MountUnderWay,
 }
 
 impl Fault {
@@ -260,7 +262,7 @@ pub enum Obstacle {
     Drained,
     /// It runs this service, from which the service must stay apart.
     Apart(ServiceId),
-    /// Its gate is closed, or its system has not finished booting.
+    /// Its gate is closed, its system has not finished booting, or a required mount is under way.
     Booting,
     /// Its system is shutting down, or it is leaving the cluster.
     ShuttingDown,

@@ -33,7 +33,10 @@ pub fn mounted(directory: &str) -> io::Result<Option<String>> {
 
 impl Resource for Required {
     fn probe(&self, cx: &Context<'_>) -> Result<Outcome, Fault> {
-        self.check(cx).map(|()| Outcome::Done)
+        match self.check(cx) {
+            Err(Fault::NotMounted) if cx.task.mounts_are_under_way => Err(Fault::MountUnderWay),
+            checked => checked.map(|()| Outcome::Done),
+        }
     }
 
     fn start(&self, cx: &Context<'_>) -> Result<(), Fault> {

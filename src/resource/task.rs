@@ -41,6 +41,8 @@ pub struct Task {
     pub mounts: Vec<[String<PATH_BYTES_MAX>; 2], RESOURCES_MAX>,
     /// The service requires a mount that it does not make itself.
     pub requires_a_mount: bool,
+    /// The system has not had its time to mount the shared file systems yet.
+    pub mounts_are_under_way: bool,
     /// The findings of earlier operations.
     pub memory: Memory,
     /// See `Resource::trust_stop`.

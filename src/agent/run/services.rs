@@ -25,6 +25,7 @@ impl Agent {
         }
         let system = match self.host.system() {
             _ if self.leaving != Leaving::No => System::ShuttingDown,
+            System::Up if self.machine.unmarked.is_some() => System::Booting,
             // Services may have their files on a `[[mount]]`.
             System::Up if self.system != System::Up && !self.machine.workload.is_mounted() => System::Booting,
             system => system,
@@ -34,6 +35,7 @@ impl Agent {
         }
         let shutting_down = matches!(self.host, Host::Down(_));
         let active = self.machine.disks.active();
+        self.resources.mounts_are_under_way = self.machine.workload.watcher().is_under_way();
         self.resources.turn(clock::boottime_ms(), self.node.service_lease_ms(), shutting_down, &self.cluster, active);
     }
 }

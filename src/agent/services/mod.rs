@@ -37,14 +37,23 @@ pub struct Resources {
     reload_due: bool,
     /// quorate-services.service has started, so that a unit which is ordered before it can no longer delay it.
     has_booted: bool,
+    /// See `Task::mounts_are_under_way`.
+    pub mounts_are_under_way: bool,
 }
 
 impl Resources {
     /// Also guards the units, which in an initramfs happens before systemd could start them.
     pub fn new(cluster: &Cluster, node: NodeId, emulated: bool) -> Box<Resources> {
         let (runners, services) = (Vec::with_capacity(SERVICES_MAX), Vec::with_capacity(SERVICES_MAX));
-        let mut resources =
-            Box::new(Resources { node, emulated, runners, services, reload_due: false, has_booted: false });
+        let mut resources = Box::new(Resources {
+            node,
+            emulated,
+            runners,
+            services,
+            reload_due: false,
+            has_booted: false,
+            mounts_are_under_way: false,
+        });
         cluster.services.iter().for_each(|service| resources.define(service));
         if !emulated {
             // Otherwise the generator goes on guarding the units of the file, which is safe.
@@ -124,8 +133,8 @@ impl Resources {
             let updated = match uses.map(|kind| !matches!(kind, Kind::Requires(_))).max() {
                 Some(true) => Unit(&name).guard(),
                 Some(false) if self.has_booted => Unit(&name).keep_for_services(),
-                Some(false) => Ok(()),
-                None => Unit(&name).unguard(),
+                // The drop-in may be that of an earlier agent in this boot.
+                Some(false) | None => Unit(&name).unguard(),
             };
             if let Err(error) = updated {
                 log::error!("cannot update the drop-in that ties {name} to the cluster's services: {error}");
@@ -192,6 +201,7 @@ impl Resources {
                 dependent: earlier().any(|kind| !kind.is_endpoint() && !matches!(kind, Kind::Requires(_))),
                 mounts: mounts.collect(),
                 requires_a_mount: earlier().any(|kind| matches!(kind, Kind::Requires(Required::Mount { .. }))),
+                mounts_are_under_way: self.mounts_are_under_way,
                 memory: runner.memories[job.resource],
                 trust_stop: resource.trust_stop,
                 exclusive: resource.exclusive.unwrap_or_else(|| defaults::exclusive(&resource.kind)),

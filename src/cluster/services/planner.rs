@@ -41,6 +41,12 @@ impl From<Order> for Decision {
     }
 }
 
+/// The members that are still booting, as far as this service goes.
+fn booting(service: usize, overview: &Overview<'_>) -> NodeSet {
+    let boots = |node: &NodeId| overview.report(service, *node).obstacle == Some(Obstacle::Booting);
+    overview.view.members.iter().filter(boots).collect()
+}
+
 impl Planner {
     /// Returns the next plan, if there is one. `first_start`: this node has never seen a service run.
     pub fn poll(&mut self, mut overview: Overview<'_>, first_start: bool, cx: &Context<'_>) -> Option<Plan> {
@@ -60,7 +66,7 @@ impl Planner {
         }
         let before = overview.plan;
         let mut orders = before.orders;
-        let waits_for_boots = self.members_are_booting(&overview, cx) && first_start;
+        let awaits_boots = self.is_time_for_boots(&overview, cx) && first_start;
         let troubled: ServiceSet =
             (0..cx.specs.len()).filter(|it| self.has_lasting_trouble(*it, &overview, cx)).collect();
         let reset = self.due_fault_reset(&overview, cx).or_else(|| due_stuck_reset(troubled, &overview, cx));
@@ -73,6 +79,7 @@ impl Planner {
         for (service, spec) in cx.specs.iter().enumerate() {
             let mut directive = overview.directive(service);
             self.expire(&mut directive, service, &overview, cx);
+            let waits_for_boots = awaits_boots && !booting(service, &overview).is_empty();
             // A start now would anticipate the operator's request, which may be to stop the service.
             let waits = waits_for_boots || request.is_some_and(|(_, request)| request.service == spec.id);
             let decision = if waits {
@@ -103,14 +110,13 @@ impl Planner {
         (orders != before.orders).then_some(Plan { number: before.number + 1, orders })
     }
 
-    /// True while some member's system is not up yet, for at most `BOOT_WAIT_MS` after the first one was.
-    fn members_are_booting(&mut self, overview: &Overview<'_>, cx: &Context<'_>) -> bool {
-        // This obstacle is the same for all services.
-        let boots = |node| overview.report(0, node).obstacle == Some(Obstacle::Booting);
-        if !cx.view.members.iter().all(boots) {
+    /// True until `BOOT_WAIT_MS` after the first member's system was up.
+    fn is_time_for_boots(&mut self, overview: &Overview<'_>, cx: &Context<'_>) -> bool {
+        let all_boot = |service| booting(service, overview) == cx.view.members;
+        if cx.specs.is_empty() || !(0..cx.specs.len()).all(all_boot) {
             self.up_since_ms.get_or_insert(cx.now_ms);
         }
-        cx.view.members.iter().any(boots) && self.up_since_ms.is_none_or(|up_ms| cx.now_ms - up_ms < BOOT_WAIT_MS)
+        self.up_since_ms.is_none_or(|up_ms| cx.now_ms - up_ms < BOOT_WAIT_MS)
     }
 
     /// Rule V7: a service that has been stranded for long enough, and the node that has to be evicted for it.

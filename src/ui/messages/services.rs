@@ -129,6 +129,7 @@ impl Display for Plain<Fault> {
             Fault::NoLink => "no link to its network",
             Fault::Io => "I/O error",
             Fault::NotMounted => "not mounted",
+            Fault::MountUnderWay => "not mounted yet",
             Fault::Upgrading => "stopped while packages are installed",
             Fault::Upgraded => "upgraded by a package",
         })
@@ -155,6 +156,7 @@ pub fn remedy(snapshot: &Snapshot<'_>, id: ServiceId, failure: Failure) -> &'sta
         (Fault::NoLink, _) => "check the address for a typo, then the interface and its cable",
         (Fault::Io, _) => "see `dmesg` there, and check the disk, its paths, and the free space of a thin pool",
         (Fault::NotMounted, _) => "mount it there",
+        (Fault::MountUnderWay, _) => "`status` there shows what the mount waits for",
         (Fault::Inactive, _) => "start and enable it there",
         (Fault::Upgrading, _) => "it is started when they are, or after two minutes",
         (Fault::Upgraded, _) => "it is restarted for that",

@@ -8,11 +8,11 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
 
 use quorate::base::service::Fault::{
-    Busy, Errno, Exit, Misconfigured, MountRefused, NoDevice, NotFenced, NotRunning, Unclean,
+    Busy, Errno, Exit, Misconfigured, MountRefused, MountUnderWay, NoDevice, NotFenced, NotMounted, NotRunning, Unclean,
 };
 use quorate::base::service::Operation::{Check, Probe, Start, Stop};
 use quorate::base::service::Outcome::{Done, DoneWithErrorMark, Failed, Found, FoundExclusive};
-use quorate::config::service::Kind;
+use quorate::config::service::{Kind, Required};
 
 use super::rig::{Background, Rig, exists, isolated, read, script, sh, text};
 
@@ -534,5 +534,17 @@ fn setup_finds_the_users_of_a_disk() {
         let path = sh(&format!("losetup --find --show {}", disk.path));
         let _above = Disk { _open: File::open(&path).unwrap(), path };
         assert!(uses().ends_with("below a loop device"), "{}", uses());
+    });
+}
+
+#[test]
+fn a_required_mount_that_is_under_way_excuses_only_a_probe() {
+    isolated(|| {
+        let mut rig = Rig::new(Kind::Requires(Required::Mount { directory: text("/run/www"), file_system: text("") }));
+        rig.expect(Probe, Failed(NotMounted));
+        rig.task.mounts_are_under_way = true;
+        rig.expect(Probe, Failed(MountUnderWay));
+        rig.expect(Start, Failed(NotMounted));
+        rig.expect(Check, Failed(NotMounted));
     });
 }

@@ -144,6 +144,7 @@ impl Rig {
             dependent: false,
             mounts: Default::default(),
             requires_a_mount: false,
+            mounts_are_under_way: false,
             memory: Memory::default(),
             trust_stop: false,
             check_ms: 5_000,

@@ -29,6 +29,7 @@ impl Instance {
         let is_due = |index: &usize| cx.now_ms >= self.due_ms[*index];
         let (operation, index) = match self.state {
             State::Unknown | State::Stopped | State::Found => {
+                let urgent = urgent || self.awaits_mount();
                 (Operation::Probe, self.probes.due(urgent, cx.now_ms).filter(|_| node_obstacle.is_none()))
             }
             // During a pause, the resources before the one that has failed are looked after as if the service ran.
@@ -46,6 +47,11 @@ impl Instance {
         if let Some(index) = index {
             self.begin(operation, index, cx, effects);
         }
+    }
+
+    /// Rule S10: until a required mount has had its time, the node is still booting as far as this service goes.
+    pub(super) fn awaits_mount(&self) -> bool {
+        self.unfit.is_some_and(|failure| failure.fault == Fault::MountUnderWay)
     }
 
     fn is_paused_at(&self, resource: Option<usize>) -> bool {
@@ -146,7 +152,7 @@ impl Instance {
     fn probed(&mut self, outcome: Outcome, cx: &Context<'_>, effects: &mut dyn Effects) {
         let was_confirmed = self.finding().is_some_and(|finding| finding.confirmed);
         if let Some(unfit) = self.probes.record(outcome, &self.spec, cx.now_ms) {
-            if let Some(failure) = unfit.filter(|_| self.unfit != unfit) {
+            if let Some(failure) = unfit.filter(|it| self.unfit != unfit && it.fault != Fault::MountUnderWay) {
                 effects.log(ServiceEvent::Failed(self.spec.id, cx.me, failure));
             }
             self.unfit = unfit;

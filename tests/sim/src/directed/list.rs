@@ -357,6 +357,7 @@ macro_rules! each_directed_scenario {
             s3_node_that_gave_up_is_no_heir,
             s3_failback_does_not_undo_a_reset,
             s10_service_runs_only_with_its_required_mount,
+            s10_standby_boots_until_its_mount_is_there,
             s10_preference_to_be_apart_keeps_nothing_down,
             place_upgrade_is_no_failure,
             place_unfit_node_is_skipped,

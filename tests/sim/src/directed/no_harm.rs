@@ -344,6 +344,18 @@ pub(super) fn s10_service_runs_only_with_its_required_mount() {
     stays(&mut world, 70 * S);
 }
 
+/// S10: a mount that is under way on a standby is no failure, and its end is noticed soon.
+pub(super) fn s10_standby_boots_until_its_mount_is_there() {
+    let spec = ServiceSpec { nodes: web(&[2, 3]).nodes, ..service_spec(WEB, REQUIRED..BEHIND + 1) };
+    let mut world = booting(Options::calm(3, true), &[spec]);
+    let obstacle = |world: &World| world.report_of(node(3), 0).expect("it is a member").obstacle;
+    world.add_defect(Defect::NotMounted, set(&[3]), REQUIRED, 28 * S);
+    wait(&mut world, 27 * S);
+    assert_eq!((obstacle(&world), world.answering(BEHIND)), (Some(Obstacle::Booting), set(&[2])));
+    wait(&mut world, 5 * S);
+    assert_eq!(obstacle(&world), None);
+}
+
 /// S10: a lost disk suspends all checks but that of a required mount.
 pub(super) fn s10_required_mount_is_checked_without_a_disk() {
     let spec = ServiceSpec { nodes: web(&[2]).nodes, ..service_spec(WEB, REQUIRED..BEHIND + 1) };

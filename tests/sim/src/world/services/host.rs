@@ -18,6 +18,9 @@ use crate::world::{Due, World, node_id};
 
 const EIO: Fault = Fault::Errno(5);
 
+/// For this long after a boot, a missing mount counts as under way. The agent waits longer than most worlds last.
+const MOUNT_UNDER_WAY: Micros = 30 * S;
+
 /// A resource that may be active. A start that has failed or timed out can take effect at any later time, so this
 /// lasts from the beginning of a start to the end of a successful stop.
 #[derive(Debug, Clone, Copy)]
@@ -268,6 +271,7 @@ impl World {
         let path = &disk.paths[node];
         let is_dead = !endpoint && (path.unplugged || path.hung_until > self.now);
         let is_forgotten = || job.resource % 4 == 2 && self.supervised(node, job).is_some_and(|it| it.is_forgotten);
+        let is_fresh = self.now < self.machines[node].host.up_at + MOUNT_UNDER_WAY;
         let fault = match job.operation {
             // Operators forget only a daemon that has ended.
             Stop if is_forgotten() => return Some(Outcome::Done),
@@ -275,6 +279,7 @@ impl World {
             operation if has(Defect::Hangs(operation)) => return None,
             operation if has(Defect::Fails(operation)) => Fault::Exit(1),
             _ if has(Defect::Broken) => Fault::Exit(127),
+            Probe if is_required(job.resource) && has(Defect::NotMounted) && is_fresh => Fault::MountUnderWay,
             _ if is_required(job.resource) && has(Defect::NotMounted) => Fault::NotMounted,
             _ if is_required(job.resource) => return Some(Outcome::Done),
             Probe if held.is_some() || has(Defect::SaysRunning) => {
