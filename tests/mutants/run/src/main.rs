@@ -73,10 +73,8 @@ fn main() -> ExitCode {
         }
         let seeds = if mutant.redundant.is_some() && only.is_none() { seeds.min(REDUNDANT_SEEDS) } else { seeds };
         let candidates = play::candidates(mutant, seeds);
-        mutant::switch(Some(index));
-        mutant::randomize_policy(mutant.random_policy);
         let known = killers.remove(mutant.name);
-        let kill = play::first_kill(mutant, known.as_slice()).or_else(|| play::first_kill(mutant, &candidates));
+        let kill = play::first_kill(index, known.as_slice()).or_else(|| play::first_kill(index, &candidates));
         killers.extend(kill.as_ref().map(|kill| (mutant.name.to_string(), kill.test)));
         let row = results::Row { mutant, kill };
         print_line(format_args!("{row}"));

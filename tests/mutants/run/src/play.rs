@@ -6,7 +6,7 @@ use std::panic::catch_unwind;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{Builder, available_parallelism, scope};
 
-use quorate::mutant::Mutant;
+use quorate::mutant::{self, Mutant};
 use quorate_sim::{Options, Overrides, directed, panic_text, run_caught};
 
 /// Unoptimised builds keep large values on the stack during a step.
@@ -72,24 +72,39 @@ pub fn candidates(mutant: &Mutant, seeds: u64) -> Vec<Test> {
     tests
 }
 
-/// The first of these tests that kills the mutant, which must be switched on. The result does not depend on the number
-/// of threads.
-pub fn first_kill(mutant: &Mutant, tests: &[Test]) -> Option<Kill> {
+/// The first of these tests that kills the mutant with this index.
+pub fn first_kill(index: usize, mut tests: &[Test]) -> Option<Kill> {
+    let mutant = &mutant::ALL[index];
+    loop {
+        // The switches are those of the whole process, so the original cannot run beside the mutant.
+        mutant::switch(Some(index));
+        mutant::randomize_policy(mutant.random_policy);
+        let (at, kill) = first_finding(tests, |test| kill(mutant, test))?;
+        mutant::switch(None);
+        if first_finding(&[kill.test], |test| failing_checker(mutant, test)).is_none() {
+            return Some(kill);
+        }
+        tests = &tests[at + 1..];
+    }
+}
+
+/// The first test that finds something, by its position. The result does not depend on the number of threads.
+fn first_finding<T: Send>(tests: &[Test], run: impl Fn(Test) -> Option<T> + Sync) -> Option<(usize, T)> {
     let next = AtomicUsize::new(0);
     let work = || {
         loop {
             let index = next.fetch_add(1, Ordering::Relaxed);
-            if let Some(kill) = kill(mutant, *tests.get(index)?) {
+            if let Some(finding) = run(*tests.get(index)?) {
                 next.store(tests.len(), Ordering::Relaxed);
-                return Some((index, kill));
+                return Some((index, finding));
             }
         }
     };
     scope(|scope| {
         let spawn = |_| Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, work).expect("a thread");
         let threads: Vec<_> = (0..available_parallelism().map_or(1, usize::from)).map(spawn).collect();
-        let kills = threads.into_iter().filter_map(|thread| thread.join().expect("panics are caught"));
-        kills.min_by_key(|(index, _)| *index).map(|(_, kill)| kill)
+        let findings = threads.into_iter().filter_map(|thread| thread.join().expect("panics are caught"));
+        findings.min_by_key(|(index, _)| *index)
     })
 }
 
@@ -98,10 +113,10 @@ fn kill(mutant: &Mutant, test: Test) -> Option<Kill> {
     let counts = mutant.redundant.is_some()
         || !NOT_SAFETY.contains(&checker.as_str())
         || mutant.also.contains(&checker.as_str());
-    (counts && passes_on_the_original(mutant, test)).then_some(Kill { test, checker })
+    counts.then_some(Kill { test, checker })
 }
 
-/// Runs a test on the mutated core. A scenario that does not reach its situation counts as a violation of L1.
+/// Runs a test with the present switches. A scenario that does not reach its situation counts as a violation of L1.
 fn failing_checker(mutant: &Mutant, test: Test) -> Option<String> {
     match test {
         Test::Seed(seed) => {
@@ -119,15 +134,5 @@ fn failing_checker(mutant: &Mutant, test: Test) -> Option<String> {
             let named = text.split_once(" at ").map(|(checker, _)| checker).filter(|checker| !checker.contains(' '));
             Some(if text.starts_with("not reached") { "L1" } else { named.unwrap_or("-") }.into())
         }
-    }
-}
-
-fn passes_on_the_original(mutant: &Mutant, test: Test) -> bool {
-    match test {
-        Test::Seed(seed) => {
-            let overrides = quorate_sim::Overrides { applies: mutant.applies, ..Default::default() };
-            quorate_sim::run_caught(quorate_sim::Options { services: 0, ..overrides.options(seed) }).violation.is_none()
-        }
-        Test::Scenario(index) => catch_unwind(quorate_sim::directed::ALL[index].play).is_ok(),
     }
 }
