@@ -140,10 +140,11 @@ impl Tree {
         Ok(tree)
     }
 
-    /// The smallest system after this script has run in it. The result is cached under the name.
+    /// The smallest system after this script has run in it. The result is cached until the script changes.
     pub fn extended(suite: &str, name: &str, script: &str, run: &RunDir) -> Result<Self> {
         apt::ensure_for_systems()?;
-        Self::unpack(&cached(suite, name, |tree| extend(suite, tree, script))?, run)
+        let name = format!("{name}-{:08x}", quorate::base::CRC32C.checksum(script.as_bytes()));
+        Self::unpack(&cached(suite, &name, |tree| extend(suite, tree, script))?, run)
     }
 
     fn unpack(archive: &Path, run: &RunDir) -> Result<Self> {

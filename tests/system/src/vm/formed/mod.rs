@@ -88,7 +88,7 @@ fn start(run: &Run, story: &mut Story) -> Result<Lab> {
     let package = story.step("build the package", |_| run.package())?;
     let mut digest = Command::new("bash");
     digest.args(["-o", "pipefail", "-c", INPUTS]).arg(&package).current_dir(paths::workspace());
-    let inputs = format!("{:?} {DISK_BYTES} {}", Accelerator::choose(run.kvm), process::text(&mut digest)?);
+    let inputs = format!("{:?} {DISK_BYTES} {PACKAGES} {}", Accelerator::choose(run.kvm), process::text(&mut digest)?);
     let saved = paths::cache()?.join(format!("formed-{}", run.suite));
     // It is written last, so an interrupted run leaves nothing that counts.
     let stamp = saved.join("inputs");
