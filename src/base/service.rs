@@ -200,7 +200,7 @@ pub enum Fault {
     Upgrading,
     /// A package has replaced the daemon, and the new one is not running yet.
     Upgraded,
-    /// The file system has no journal, and was not unmounted.
+    /// The file system was not cleanly unmounted, and the kernel would replay no journal.
     Unclean,
     /// Only for a probe: a file system that the service requires is not mounted yet, and nothing is wrong so far.
     MountUnderWay,

@@ -388,6 +388,15 @@ pub fn thaw(file: BorrowedFd<'_>) -> bool {
     unsafe { libc::ioctl(file.as_raw_fd(), 0xc004_5878_u32 as _, 0) == 0 }
 }
 
+/// EXT4_IOC_CHECKPOINT, since Linux 5.14: writes all that the journal of this file's ext4 holds to its final place.
+pub fn checkpoint_journal(file: BorrowedFd<'_>) -> io::Result<()> {
+    let flags = 0u32;
+    // JUSTIFICATION: rustix has no wrapper; the number is _IOW('f', 43, __u32) of linux/ext4.h.
+    // SAFETY: the kernel reads four bytes, which outlive the call.
+    let result = unsafe { libc::ioctl(file.as_raw_fd(), 0x4004_662b, &raw const flags) };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
 /// SIOCUNIXFILE: the file that a Unix socket is bound to, opened with O_PATH.
 pub fn bound_file(socket: BorrowedFd<'_>) -> Option<std::os::fd::OwnedFd> {
     rustix::net::sockopt::socket_domain(socket).ok().filter(|family| *family == rustix::net::AddressFamily::UNIX)?;

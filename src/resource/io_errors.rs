@@ -76,13 +76,27 @@ impl ErrorSources<'_> {
     pub fn flush(&self, cx: &Context<'_>) {
         self.inspect(cx);
         let Ok(root) = File::open(mount_point::path_of(self.root)) else { return };
-        match rustix::fs::syncfs(root) {
+        match rustix::fs::syncfs(&root) {
             Ok(()) | Err(Errno::NOSPC | Errno::DQUOT) => {}
             // btrfs also reports EIO when it runs out of space for a transaction. Its counters are exact.
             Err(_) if btrfs_errors(&self.device).is_some() => {}
             Err(errno) => record(format_args!("cannot write {} back: {errno}", self.directory.display()), cx),
         }
+        self.empty_journal(&root, cx);
         self.inspect(cx);
+    }
+
+    /// Does the last work of an ext4's journal before the unmount. If that work fails inside the unmount, Linux 6.1 and
+    /// 6.12 still record that no replay is needed (`ext4_put_super` in fs/ext4/super.c). If it fails earlier, they do
+    /// not.
+    fn empty_journal(&self, root: &File, cx: &Context<'_>) {
+        if self.ext4_errors().is_none() {
+            return;
+        }
+        // The other errors mean that there is no journal, or that the kernel lacks the request.
+        if sys::checkpoint_journal(root.as_fd()).is_err_and(|error| error.raw_os_error() == Some(libc::EIO)) {
+            record(format_args!("cannot write the journal of {} back", self.directory.display()), cx);
+        }
     }
 }
 

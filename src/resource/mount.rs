@@ -196,9 +196,16 @@ impl Mount<'_> {
         if let Some(mmp) = &mmp {
             mmp.explain(path, cx)?;
         }
-        // The kernel would only warn.
-        if kind.starts_with("ext") && Superblock::read(path).is_some_and(|superblock| superblock.is_unclean()) {
-            return Err(Fault::Unclean);
+        // The kernel would only warn of these two.
+        if let Some(superblock) = Superblock::read(path).filter(|_| kind.starts_with("ext")) {
+            if superblock.is_unclean() {
+                return Err(cx.fault(Fault::Unclean, format_args!("{} has no journal", self.device)));
+            }
+            if superblock.disowns_journal(path) {
+                return Err(
+                    cx.fault(Fault::Unclean, format_args!("a mount would erase the journal of {}", self.device))
+                );
+            }
         }
         let witness = Witness::open(Some(path));
         witness.forget();

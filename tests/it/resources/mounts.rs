@@ -233,6 +233,26 @@ fn an_ext4_that_is_marked_as_having_errors_is_mounted_without_an_fsck() {
     });
 }
 
+/// The three file systems have a map of blocks, one level of extents, and two levels.
+#[test]
+fn a_journal_that_the_mount_would_erase_is_kept() {
+    isolated(|| {
+        for (mkfs, size) in [("ext3", "16M"), ("ext4", "16M"), ("ext4 -b 1024 -J size=200", "512M")] {
+            sh(&format!("rm -f /run/image; mkfs.{mkfs} -q -E lazy_journal_init /run/image {size}"));
+            let disk = Disk::new("/run/image");
+            let rig = mount_of(&disk, "");
+            rig.expect(Start, Done);
+            sh("touch /run/www/synced; sync /run/www/synced; xfs_io -xc shutdown /run/www; umount /run/www");
+            sh("debugfs -w -R 'feature ^needs_recovery' /run/disk");
+            assert!(rig.expect(Start, Failed(Unclean)).contains("would erase the journal"), "{mkfs}");
+            sh("e2fsck -y /run/disk || [ $? = 1 ]");
+            rig.expect(Start, Done);
+            assert!(exists("/run/www/synced"), "{mkfs}");
+            rig.expect(Stop, Done);
+        }
+    });
+}
+
 #[test]
 fn after_a_crash_only_a_file_system_with_a_journal_is_mounted() {
     isolated(|| {
