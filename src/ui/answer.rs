@@ -208,7 +208,7 @@ fn reached(goal: Goal, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome 
     };
     if reached && goal == Goal::Mounted {
         let Some((mount, _)) = snapshot.mounts().find(|(_, info)| info.state.is_due()) else { return Ok(Done) };
-        return outcome(Waiting, format_args!("waiting for {}; see `quorate gate`", mount.directory), out);
+        return outcome(Waiting, format_args!("waiting for {}; see `quorate status`", mount.directory), out);
     }
     match snapshot.agent.leaving {
         _ if reached => Ok(Done),

@@ -83,7 +83,8 @@ fn reason<'a>(snapshot: &Snapshot<'a>, mount: &'a Mount, info: &MountInfo) -> Op
                 MountState::Waiting(MountWait::Noauto) => f.write_str("/etc/fstab has it mounted on request only"),
                 MountState::Missing => write!(
                     f,
-                    "`systemctl start {}` mounts it. If it has left /etc/fstab, run `systemctl daemon-reload`",
+                    "`systemctl start {}` mounts it, unless it is masked for a repair. If it has left /etc/fstab, run \
+                     `systemctl daemon-reload`",
                     mount.directory
                 ),
                 MountState::Mounting if crate::config::mount::uses_dlm(&mount.kind) => {
