@@ -72,6 +72,9 @@ pub fn unoptimised() -> Result<PathBuf> {
 /// the root of the workspace).
 const FLAGS: &str = "-C target-feature=+crt-static -C link-arg=-Wl,--pack-dyn-relocs=relr \
                      -C link-arg=-Wl,--no-eh-frame-hdr -C link-arg=-Txtask/src/static.ld";
+/// Without link-time optimisation, unused parts of std pull in the allocator and the unwinder that `drv::sys` replaces.
+/// The linker keeps the first definitions, which are ours.
+const QUICK_FLAG: &str = "-Clink-arg=-Wl,--allow-multiple-definition";
 
 /// Builds the static binary and says where it is.
 pub fn binary() -> Result<PathBuf> {
@@ -103,12 +106,14 @@ pub fn locker() -> Result<PathBuf> {
 }
 
 fn static_program(package: &str, name: &str) -> Result<PathBuf> {
-    let profile = if IS_QUICK.load(Ordering::Relaxed) { "quick" } else { "release" };
+    let (profile, more) =
+        if IS_QUICK.load(Ordering::Relaxed) { ("quick", Some(QUICK_FLAG)) } else { ("release", None) };
     // An explicit --target keeps the flags away from build scripts and from plain `cargo test`, whose
     // artifacts lie elsewhere; the same flags in .cargo/config.toml would reach those, too.
     let args =
         ["build", "--quiet", "--locked", "--profile", profile, "--package", package, "--bin", name, "--target", TRIPLE];
-    let flags: Vec<String> = FLAGS.split_whitespace().map(String::from).chain(without_local_paths()?).collect();
+    let flags: Vec<String> =
+        FLAGS.split_whitespace().chain(more).map(String::from).chain(without_local_paths()?).collect();
     process::run(cargo(&args).env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f")))?;
     Ok(paths::target().join(TRIPLE).join(profile).join(name))
 }
