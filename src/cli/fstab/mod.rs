@@ -22,7 +22,7 @@ const AUTOMOUNT: [&str; 2] = ["x-systemd.automount", "comment=systemd.automount"
 /// Writes mount units into systemd's early generator directory, and the list for the agent.
 pub fn generate(early: &Path) -> io::Result<()> {
     let shared = shared_lines()?;
-    // The agent has to tell of the mounts above all if they get no units.
+    // Neither failure may prevent the other half: without units, the agent has to report the missing mounts.
     let listed = write_list(&shared);
     units::write(&shared, early).and(listed)
 }
@@ -71,17 +71,26 @@ fn shared_lines() -> io::Result<Vec<Line>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         bytes => bytes?,
     };
-    let mut all = Vec::<Line>::new();
-    for line in fstab::lines(&String::from_utf8_lossy(&bytes)).filter(|line| line.directory.is_absolute()) {
-        let line = normalize(line);
-        // systemd and mount(8) take the first line of a directory too.
-        if all.iter().all(|earlier| earlier.directory != line.directory) {
-            all.push(line);
+    let text = String::from_utf8_lossy(&bytes);
+    let all = fstab::lines(&text).filter(|line| line.directory.is_absolute()).map(normalize);
+    let all = first_for_each_directory(all);
+    // Only these paths are looked up. Another one may lead through a dead NFS mount.
+    let clustered = all.iter().filter(|line| is_clustered(line));
+    let bases: Vec<PathBuf> =
+        clustered.flat_map(|line| [line.directory.clone(), as_in_mount_table(&line.directory)]).collect();
+    let shared = all.into_iter().filter(|line| bases.iter().any(|base| depends_on(line, base)));
+    Ok(first_for_each_directory(shared.map(|line| Line { directory: as_in_mount_table(&line.directory), ..line })))
+}
+
+/// systemd and mount(8) ignore the later lines of a directory too.
+fn first_for_each_directory(lines: impl Iterator<Item = Line>) -> Vec<Line> {
+    let mut kept = Vec::<Line>::new();
+    for line in lines {
+        if kept.iter().all(|earlier| earlier.directory != line.directory) {
+            kept.push(line);
         }
     }
-    let clustered: Vec<&Line> = all.iter().filter(|line| is_clustered(line)).collect();
-    let is_shared = |line: &&Line| clustered.iter().any(|base| depends_on(line, &base.directory));
-    Ok(all.iter().filter(is_shared).cloned().collect())
+    kept
 }
 
 fn is_clustered(line: &Line) -> bool {
@@ -104,7 +113,7 @@ fn normalize(mut line: Line) -> Line {
         let others = line.options.split(',').filter(|option| !AUTOMOUNT.contains(option));
         line.options = others.chain(["noauto"]).collect::<Vec<_>>().join(",");
     }
-    line.directory = as_in_mount_table(&line.directory);
+    line.directory = line.directory.components().collect();
     line
 }
 
