@@ -1,4 +1,4 @@
-//! What the package's generator and mount helpers make of /etc/fstab, with systemd's real generator and a real ext4.
+//! Tests how the package's generator and mount helpers handle /etc/fstab, with systemd's generator and a real ext4.
 
 use std::fs;
 use std::path::Path;
