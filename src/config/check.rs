@@ -480,6 +480,12 @@ impl Timing {
         self.max_disk_stall_ms.max(2 * self.io_timeout_ms)
     }
 
+    /// For at least this long after a disk fault, a write that was given up may still arrive. A wish for a quick
+    /// failover must not shorten that.
+    pub fn min_taint_ms(&self) -> u64 {
+        self.max_disk_stall_ms.max(6 * self.io_timeout_ms).into()
+    }
+
     /// Checks the constraints between the timing values. The range of each is in the list of keys.
     ///
     /// Safety does not depend on these times: a late node is stopped by its promise and by the disk. They decide how

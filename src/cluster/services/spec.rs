@@ -126,7 +126,7 @@ impl ServiceSpec {
 
     /// For this long after a disk fault, writes that were given up may still arrive.
     pub(super) fn taint_ms(&self, timing: &Timing) -> u64 {
-        u64::from(timing.max_disk_stall_ms).max(self.restart_window_ms.into())
+        timing.min_taint_ms().max(self.restart_window_ms.into())
     }
 
     /// The node's position among the preferred ones, 0 being the best. `None` if it may not run the service.

@@ -100,7 +100,7 @@ impl Supervisor {
         let before_ms = self.outdated_fault_ms.map_or(0, |_| self.outdated_taint_ms);
         // A changed service keeps its own taint, so it need not tie later services to this node for its whole window.
         let length_ms = |it: &Instance| match cx.specs.iter().any(|spec| spec.id == it.spec.id) {
-            true => u64::from(cx.timing.max_disk_stall_ms),
+            true => cx.timing.min_taint_ms(),
             false => it.spec.taint_ms(&cx.timing),
         };
         self.outdated_taint_ms = ended().map(length_ms).fold(before_ms, u64::max);

@@ -205,7 +205,7 @@ impl<'a> Row<'a> {
 
     /// For how long a disk has to work until a taint ends.
     pub fn taint_ms(&self) -> u64 {
-        u64::from(self.snapshot.agent.cluster.timing.max_disk_stall_ms).max(self.service.restart_window_ms.into())
+        self.snapshot.agent.cluster.timing.min_taint_ms().max(self.service.restart_window_ms.into())
     }
 
     /// Why the node cannot run it.
