@@ -101,7 +101,7 @@ fn run(agent: impl FnOnce(AgentCommand) -> ExitCode) -> ExitCode {
     // The binary may be invoked through a link named after an RHCS tool.
     let called = args.first().and_then(|path| path.rsplit('/').next());
     if let Some(request) = called.filter(|name| SHUTDOWN_TOOLS.contains(name)) {
-        return control::ask::ask(None, request, false).into();
+        return control::ask::shut_down(request).into();
     }
     match called.filter(|name| rhcs::TOOLS.contains(name)) {
         Some(tool) => args[0] = tool,

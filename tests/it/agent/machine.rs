@@ -1,6 +1,7 @@
 //! The agent and its machine: one agent in each boot, and the watchdog. A machine is a set of namespaces, or emulated.
 
 use std::fs;
+use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use crate::support::lab::Lab;
@@ -96,6 +97,18 @@ fn an_agent_that_has_left_disarms_the_watchdog_and_has_a_successor_only_if_it_wa
     let mut third = Agent::start(&mut agent(&lab, &[]));
     third.wait_line("this node has left the cluster in this boot, and the kernel's counters were not saved");
     assert_eq!(third.wait_end(), Some(85));
+}
+
+#[test]
+fn the_kernels_request_to_power_off_is_repeated_until_the_agent_takes_it() {
+    if !inside(MACHINE) {
+        return;
+    }
+    let lab = Lab::new("poweroff", 1, |_| {});
+    let mut tool = Agent::start(lab.command().arg0("/sbin/poweroff"));
+    tool.wait_line("quorate: ");
+    let mut emulated = Agent::start(&mut agent(&lab, &["--emulate", lab.dir.to_str().unwrap()]));
+    assert_eq!((tool.wait_end(), emulated.wait_end()), (Some(0), Some(0)));
 }
 
 #[test]
