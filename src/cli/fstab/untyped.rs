@@ -4,6 +4,7 @@ use std::io::Write;
 use std::path::Path;
 use std::{fs, io};
 
+use super::as_in_mount_table;
 use crate::drv::mount::fstab::{self, Line};
 
 /// A copy of each such line that has mounted a GFS2.
@@ -19,8 +20,10 @@ pub fn is_gfs2(line: &Line) -> bool {
 /// A GFS2 is about to be mounted on this directory.
 pub fn remember_gfs2(directory: &Path) -> io::Result<()> {
     let bytes = fs::read(fstab::FILE).unwrap_or_default();
-    let line = fstab::lines(&String::from_utf8_lossy(&bytes)).find(|line| line.directory == directory);
-    let Some(line) = line.filter(|line| line.kind == AUTO && !is_gfs2(line)) else { return Ok(()) };
+    let is_mounted =
+        |line: &Line| line.kind == AUTO && as_in_mount_table(&line.directory) == as_in_mount_table(directory);
+    let line = fstab::lines(&String::from_utf8_lossy(&bytes)).find(is_mounted);
+    let Some(line) = line.filter(|line| !is_gfs2(line)) else { return Ok(()) };
     let mut records = fs::File::options().create(true).append(true).open(RECORDS)?;
     records.write_all(line.to_string().as_bytes())?;
     records.sync_all()

@@ -125,7 +125,7 @@ fn a_line_without_a_type_is_watched_from_its_first_mount_on() {
     if !inside(MACHINE) {
         return;
     }
-    sh("mkdir /etc/quorate /srv/a; echo '/dev/a /srv/a auto defaults' >/etc/fstab");
+    sh("mkdir /etc/quorate /srv/a; ln -s a /srv/link; echo '/dev/a /srv/link auto defaults' >/etc/fstab");
     child(&["before-gfs2-mount", "/srv/a", "rw"]);
     sh("grep ' /srv/a gfs2 ' /run/quorate/fstab; sed -i s,/dev/a,/dev/local, /etc/fstab");
     assert!(!is_writable("/srv/a"));
