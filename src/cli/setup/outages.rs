@@ -67,8 +67,8 @@ fn list_targets(machine: &Survey, cluster: &Cluster) -> Option<String> {
     for name in cluster.data.iter().map(|data| &data.device).chain(cluster.qdisk.iter().map(|it| &it.device)) {
         let disks = machine.matches(name);
         targets.extend(disks.iter().filter_map(|disk| Some(Session::of(machine, disk)?.target)));
-        // The target of a disk that is away is the one that needs a login.
-        if disks.is_empty() {
+        // The target of a disk or a path that is away is the one that needs a login.
+        if disks.is_empty() || machine.has_map(name) {
             targets.extend(machine.all("kept-target"));
         }
     }
