@@ -533,7 +533,7 @@ impl Agent {
     fn take_reads(&mut self) {
         let now_ms = clock::boottime_ms();
         for disk in self.machine.disks.indices().iter() {
-            if let Some((op, good)) = self.machine.disks.read(now_ms, disk, self.leaving == Leaving::Gone) {
+            if let Some((op, good)) = self.machine.disks.turn_reader(now_ms, disk, self.leaving == Leaving::Gone) {
                 self.step(Event::Flushed { disk: disk as u8, op, good });
             }
         }

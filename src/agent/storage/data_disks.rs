@@ -96,7 +96,7 @@ impl DataDisks {
     }
 
     /// Drives the reader of a disk. Returns the operation of a flush that has ended, and whether it has succeeded.
-    pub fn read(&mut self, now_ms: u64, index: usize, has_left: bool) -> Option<(Op, bool)> {
+    pub fn turn_reader(&mut self, now_ms: u64, index: usize, has_left: bool) -> Option<(Op, bool)> {
         self.readers[index].as_mut()?.turn(now_ms, self.active.contains(index) && !has_left)
     }
 

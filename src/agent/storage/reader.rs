@@ -13,7 +13,7 @@ use crate::drv::disk::scan;
 const EVERY_MS: u64 = 1_000;
 /// A disk has stalled if it completes nothing for this long, although a read is under way.
 const STILL_MS: u64 = 2_000;
-/// Fewer flushes in a row may fail for unit attentions.
+/// So many flushes in a row must fail before that is logged. A unit attention can cause a few failures.
 const FAILURES_TO_REPORT: u64 = 5;
 
 /// How a disk answers reads.
@@ -28,7 +28,7 @@ pub enum Pace {
 }
 
 /// The result of a read.
-struct Done {
+struct ReadResult {
     was_read: bool,
     /// The `dev_t` of the disk.
     number: Option<u64>,
@@ -36,7 +36,7 @@ struct Done {
 
 /// The main loop's side of the threads.
 pub struct Reader {
-    reads: Worker<(), Done>,
+    reads: Worker<(), ReadResult>,
     /// Takes an operation of the core, and tells whether it has succeeded.
     flushes: Worker<Op, (Op, bool)>,
     /// The flush that waits for its thread.
@@ -51,7 +51,7 @@ impl Reader {
     pub fn start(name: &str, is_emulated: bool) -> io::Result<Reader> {
         let open = || (!is_emulated).then(|| Medium::new(name));
         let mut medium = open();
-        let reads = Worker::start("reader", move |()| Done {
+        let reads = Worker::start("reader", move |()| ReadResult {
             was_read: medium.as_mut().is_none_or(|medium| medium.read().is_ok()),
             number: medium.as_mut().and_then(|medium| medium.number().ok()),
         })?;
@@ -117,9 +117,16 @@ struct Progress {
     has_failed: bool,
     /// When the read began that is under way.
     begun_ms: Option<u64>,
-    /// The sectors that the disk had read and written at the last look during this read, and since when.
-    counted: Option<(Option<(u64, u64)>, u64)>,
+    /// The last look during this read.
+    sample: Option<Sample>,
     is_still: bool,
+}
+
+/// The kernel's counters of a disk.
+struct Sample {
+    /// Read and written; `None` if the disk is missing.
+    sectors: Option<(u64, u64)>,
+    unchanged_since_ms: u64,
 }
 
 impl Progress {
@@ -132,9 +139,9 @@ impl Progress {
     }
 
     fn look(&mut self, now_ms: u64, sectors: Option<(u64, u64)>) {
-        self.counted.take_if(|(before, _)| *before != sectors);
-        let (_, since_ms) = *self.counted.get_or_insert((sectors, now_ms));
-        self.is_still = now_ms >= since_ms + STILL_MS;
+        self.sample.take_if(|before| before.sectors != sectors);
+        let sample = self.sample.get_or_insert(Sample { sectors, unchanged_since_ms: now_ms });
+        self.is_still = now_ms >= sample.unchanged_since_ms + STILL_MS;
     }
 
     fn pace(&self, now_ms: u64, timeout_ms: u64) -> Pace {

@@ -2,6 +2,13 @@
 //!
 //! Such a member answers heartbeats, and keeps its locks for as long as its kernel waits for the disk. A *witness*, for
 //! which all disks work, requests its eviction. If the disk has stalled for all, there is no witness, and all wait.
+//!
+//! ```text
+//! T+0    The member's path fails.
+//! T+3    Its reader finds that nothing completes (`agent::storage::reader`), and its heartbeats say "blocking".
+//! T+33   A witness has seen that for 30 s (here), and requests the eviction (`requests`). The key is removed.
+//! T+40   The wait for queued writes ends (`state::disks::drain`), and the next view is activated.
+//! ```
 
 use crate::base::NodeSet;
 use crate::base::limits::NODES_MAX;
@@ -23,7 +30,7 @@ impl Default for Stalls {
 }
 
 impl Stalls {
-    /// Counts the time since the last call. Returns the peers that have been blocking for `max_disk_stall_ms`.
+    /// Counts the time since the last call. Returns the peers that have been blocking for `max_blocking_ms`.
     pub(super) fn poll(&mut self, cx: &Cx, state: &State) -> NodeSet {
         // Polls and frames come with each heartbeat. In a longer gap a machine was paused, and that does not count.
         let gap_ms = 2 * cx.heartbeat_ms();
@@ -46,7 +53,8 @@ impl Stalls {
 /// Would this node gain by an eviction, and does it show that the storage works?
 ///
 /// Reads alone do not show that. A target may serve them from its cache while it holds all writes, and those would land
-/// after the fence. So the node has to write to the quorum disk, unless no timer decides a fence.
+/// after the fence. So the node has to write to the quorum disk. Without a quorum disk, a node is a witness only
+/// if no data disk needs a wait for queued writes.
 pub fn is_witness(cx: &Cx, state: &State) -> bool {
     let is_safe = match cx.has_qdisk() {
         true => state.qdisk.is_usable(cx),

@@ -1,9 +1,10 @@
 //! The wait for writes that a target had accepted from a node before its key was removed.
 //!
 //! A missing key stops new writes. Those inside the target end only with a PREEMPT AND ABORT that was answered, on a
-//! target that the operator trusts. In every other case a timer decides. It follows the reads that show the key gone,
-//! and not a reply: a reply can be lost, or can have gone to another coordinator. A target may answer those reads from
-//! memory while its disk stands still, so the timer starts only when the disk has answered a later read and flush.
+//! target that the operator trusts. In every other case a timer decides. The timer relies on READ KEYS to show
+//! that the key is gone, since the reply to a PREEMPT can be lost, or can have gone to another coordinator. A target
+//! may answer READ KEYS from memory while its disk stands still, so the timer starts only when the disk has answered a
+//! later block read and a flush.
 //!
 //! Every node notes who may have writes queued, as it follows the views, until it learns of an activation. So a
 //! successor owes the same wait as the coordinator that it replaces.
@@ -75,7 +76,7 @@ impl Drain {
         self.needs_abort_timer |= self.due;
     }
 
-    /// Is the abort of every writer known to have ended on this disk, or is there a better proof than a timer?
+    /// Is the abort of every writer known to have ended on this disk, or does its target answer aborts in order?
     fn aborts_have_ended(&self, disk: &DataDisk) -> bool {
         let is_aborted = |node: NodeId| disk.abort_has_ended(node, self.writers.of(node));
         let mut nodes = (0..self.writers.0.len()).filter_map(NodeId::from_index);
@@ -171,7 +172,7 @@ impl Disks {
         }
     }
 
-    /// A stall of `ms` does not count as drain time, since a clock that has jumped looks the same.
+    /// A pause of this agent does not count as drain time, since a clock that has jumped looks the same.
     pub fn discount_stall(&mut self, ms: u64) {
         for timer in &mut self.drain.timers {
             if let Timer::Running(since_ms) = timer {
