@@ -71,6 +71,7 @@ const IN_VMS: &[(&str, Tier, &str)] = &[
     ("vm::fstab", Subject, "fstab --rounds 1"),
     ("vm::storage", Subject, "storage --rounds 1"),
     ("vm::storage-mpath", Subject, "storage-mpath --rounds 1"),
+    ("vm::storage-five", Subject, "storage-five --rounds 1 --suite bookworm"),
     ("vm::thin-pool", Subject, "thin-pool"),
     ("vm::thin-pool-on-debian-12", Subject, "thin-pool --suite bookworm"),
     ("vm::setup", Subject, "setup --open-iscsi"),

@@ -177,6 +177,12 @@ pub const SCENARIOS: &[Scenario] = &[
         run: |run, story| formed::run(run, story, formed::storage::LOAD_ON_MULTIPATH, &formed::storage::ON_MULTIPATH),
     },
     Scenario {
+        name: "storage-five",
+        what: "two of five nodes lose their storage",
+        trials: || names(&formed::storage::ON_FIVE),
+        run: |run, story| formed::run_on(5, run, story, formed::storage::LOAD, &formed::storage::ON_FIVE),
+    },
+    Scenario {
         name: "thin-pool",
         what: "a service's synced files outlast a full thin pool",
         trials: || names(&formed::THIN_POOL),

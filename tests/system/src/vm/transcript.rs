@@ -5,6 +5,7 @@
 //! - `#` and a shell command, which must succeed on all of them;
 //! - `=` and one that must also print the same on all;
 //! - `?` and a shell command that is repeated until it succeeds;
+//! - `>` and a text that their consoles must have shown since the transcript began;
 //! - `:` and an action of the hypervisor, or `reboot`, which returns when the shell is back.
 //!
 //! `0#` runs a command on the machine of the target, and `0:` one of `cargo xtask vm ctl`.
@@ -14,7 +15,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use quorate_lab::story::Story;
 use quorate_lab::vm::lab::{Lab, Which};
-use quorate_lab::vm::{control, shell};
+use quorate_lab::vm::{console, control, shell};
 
 use super::Run;
 
@@ -34,13 +35,15 @@ pub fn run(run: &Run, story: &mut Story, mut lab: Lab, text: &str) -> Result<()>
 
 /// Plays a transcript in a lab that goes on afterwards.
 pub fn steps(story: &mut Story, lab: &Lab, text: &str) -> Result<()> {
+    let marks: Vec<u64> = (1..=u8::MAX).map_while(|id| Some(lab.node(id).ok()?.console().length())).collect();
     text.split("\n== ").skip(1).try_for_each(|step| {
         let mut lines = step.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
-        story.step(lines.next().unwrap_or_default(), |story| lines.try_for_each(|line| play(story, lab, line)))
+        story.step(lines.next().unwrap_or_default(), |story| lines.try_for_each(|line| play(story, lab, &marks, line)))
     })
 }
 
-fn play(story: &Story, lab: &Lab, line: &str) -> Result<()> {
+/// `marks`: the length of each console's log when the transcript began.
+fn play(story: &Story, lab: &Lab, marks: &[u64], line: &str) -> Result<()> {
     let (nodes, rest) = line.split_at(line.find(|c: char| !c.is_ascii_digit()).unwrap_or(0));
     let (how, command) =
         rest.split_once(' ').filter(|_| !nodes.is_empty()).with_context(|| format!("bad line `{line}`"))?;
@@ -56,6 +59,11 @@ fn play(story: &Story, lab: &Lab, line: &str) -> Result<()> {
         (":", "cut" | "mend") => ids.try_for_each(|id| lab.node(id)?.set_link(command == "mend")),
         (":", "unplug") => ids.try_for_each(|id| lab.unplug_disk(id, Which::Data)),
         (":", "plug") => ids.try_for_each(|id| lab.plug_disk(id, Which::Data)),
+        (">", _) => ids.try_for_each(|id| {
+            let printed = console::text(&lab.node(id)?.console().since(marks[usize::from(id) - 1])?);
+            let found = printed.lines().find(|line| line.contains(command));
+            found.map(|line| story.saw(line)).with_context(|| format!("node {id} has not printed `{command}`"))
+        }),
         ("?", _) => wait_on(lab, ids, command),
         ("#", _) if nodes == "0" => lab.lio()?.shell(command),
         ("#", _) => run_on(lab, ids, command, |printed| story.saw(printed)).map(drop),

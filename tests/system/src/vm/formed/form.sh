@@ -3,7 +3,7 @@ set -e
 mv /usr/sbin/update-initramfs /usr/sbin/update-initramfs.real
 ln -s /bin/true /usr/sbin/update-initramfs
 dpkg --install /tmp/quorate.deb /srv/mirror/gfs2-utils*.deb >/dev/null
-systemctl -q disable multipathd.service multipathd.socket
+systemctl -q disable multipathd.service multipathd.socket firewalld o2cb ocfs2
 
 # The package's hook puts the agent into this initramfs. In the VMs a stand-in
 # appends the present agent and configuration, which the kernel unpacks over it.

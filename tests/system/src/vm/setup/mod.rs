@@ -37,7 +37,7 @@ ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519
 cp /root/.ssh/id_ed25519.pub /root/.ssh/authorized_keys
 echo "* $(cat /etc/ssh/ssh_host_ed25519_key.pub)" >/root/.ssh/known_hosts
 echo 127.0.0.1 localhost >/etc/hosts
-for n in 1 2 3 4; do echo 10.0.0.$n node$n; done >>/etc/hosts
+for n in 1 2 3 4 5; do echo 10.0.0.$n node$n; done >>/etc/hosts
 printf 'auto lo\niface lo inet loopback\n' >>/etc/network/interfaces
 rm -f /var/lib/dbus/machine-id
 truncate -s 0 /etc/machine-id /etc/resolv.conf
