@@ -2,7 +2,7 @@
 //! D4 in docs/internals/protocol/counterexamples.md.
 
 use quorate::base::{Nonce, Term};
-use quorate::disk::SlotRead;
+use quorate::disk::{Slot, SlotRead};
 
 use super::*;
 use crate::qdisk::Strange;
@@ -267,6 +267,36 @@ pub(super) fn f23_own_slot_is_read_between_writes() {
     holds(&world);
     assert_eq!(resets(&world, "clone"), 1, "the restored machine did not reset");
     check_recovery(world);
+}
+
+/// A coordinator evicts one node, is restored from a snapshot, and proposes to evict another in a view of the same
+/// name. When it learns that the first view is active, its slot must not say so of the second.
+pub(super) fn i4_restored_coordinator_does_not_activate_a_namesake() {
+    let mut reached = 0;
+    for delay_ms in (0..500).step_by(50) {
+        let (mut world, leader, others) = all_in(Options { faults_for: 1_000 * S, ..Options::calm(4, true) });
+        world.run_to(world.now() + delay_ms * MS);
+        let before = world.slot_on_disk(leader).unwrap();
+        world.restore_later(leader, world.now() + 300 * MS);
+        world.request_eviction(leader, others[0]);
+        reach(&mut world, "restored", |world| world.counters.restores == 1);
+        let (real, _) = world.view_of(others[2]).unwrap();
+        // Neither its slot nor an echo reveals the restore.
+        world.write_as_clone(&Slot { sequence: before.sequence - 1, ..before });
+        world.write_as_clone(&before);
+        others.iter().for_each(|id| world.lose_frames(*id, |message| matches!(message, Message::Heartbeat(_))));
+        world.pause_before(leader, move |action| match action {
+            Action::QdiskWrite { slot, .. } => {
+                slot.phase >= Phase::Committed && slot.accepted.is_some_and(|held| held.view.is_namesake_of(&real))
+            }
+            _ => false,
+        });
+        world.request_eviction(leader, others[1]);
+        let has_learned = |world: &World| world.view_of(leader).is_some_and(|(view, _)| view == real);
+        reached += u32::from(world.run_until(2 * S, has_learned));
+        assert!(!world.run_until(S, |world| world.is_paused(leader)), "its slot calls the wrong view committed");
+    }
+    assert!(reached > 0, "not reached: news of the first view");
 }
 
 /// F24: a machine without a clock dies before its incarnation is on its slot, and the next boot chooses the same

@@ -253,6 +253,18 @@ fn check_outage_taints(mut world: World) {
     check_taint_lasts(&mut world, 20 * S);
 }
 
+pub(super) fn v7_short_stall_limit_does_not_shorten_a_taint() {
+    let mut options = Options::calm(3, true);
+    options.timing.max_disk_stall_ms = 10_000;
+    let mut world = running_in(options, &[ServiceSpec { restart_window_ms: 1000, ..web(&[2, 3]) }]);
+    short_outage(&mut world);
+    command(&mut world, Verb::Stop, 0);
+    wait(&mut world, 15 * S);
+    command(&mut world, Verb::Drain, 2);
+    command(&mut world, Verb::Start, 0);
+    check_taint_lasts(&mut world, 6 * S);
+}
+
 pub(super) fn v7_outage_during_a_start_taints() {
     let mut world = booting(Options::calm(3, true), &[web(&[2, 3])]);
     world.add_defect(Defect::Hangs(Start), set(&[2]), DAEMON, FOREVER);
