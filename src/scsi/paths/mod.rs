@@ -70,6 +70,8 @@ pub struct Paths {
     current: usize,
     /// The keys as last read.
     keys: Vec<PrKey, KEYS_MAX>,
+    /// The path that has registered beside an earlier key, until an UNREGISTER succeeds on that path.
+    beside_earlier_key: Option<usize>,
     timeout_ms: u64,
 }
 
@@ -79,7 +81,15 @@ impl Paths {
         let mut admission = Admission::default();
         admission.restart(registered);
         let stage = if registered.is_some() { Stage::Registered } else { Stage::Unregistered };
-        Paths { admission, stage, request: None, current: 0, keys: Vec::new(), timeout_ms: timeout_ms.into() }
+        Paths {
+            admission,
+            stage,
+            request: None,
+            current: 0,
+            keys: Vec::new(),
+            beside_earlier_key: None,
+            timeout_ms: timeout_ms.into(),
+        }
     }
 
     /// Adds a new path device under an unused index below `PATHS_MAX`.
@@ -106,6 +116,11 @@ impl Paths {
             // A node that was ordered to register again counts as fenced once its key was preempted. That key could
             // come from the doubtful path, with this REGISTER still to arrive. An unknown result resets the node.
             PrCommand::Register { .. } if self.stage != Stage::Unregistered && self.admission.in_doubt() => {
+                Some(Err(PrError::Transport))
+            }
+            // The core repairs a registration that has lost its access, but the UNREGISTER has missed that path. No
+            // Confirm shows the loss, so the path would be admitted again, and refuse the writes of a file system.
+            PrCommand::Register { .. } if self.stage == Stage::Unregistered && self.beside_earlier_key.is_some() => {
                 Some(Err(PrError::Transport))
             }
             PrCommand::Register { key, aptpl } => {
@@ -161,8 +176,12 @@ impl Paths {
             (PrCommand::Register { .. }, Err(error)) if !error.outcome_unknown() => {
                 (request.tried[index], request.error) = (false, error);
             }
+            (PrCommand::Register { .. }, Ok(_)) if self.has_earlier_key() => self.beside_earlier_key = Some(index),
             (PrCommand::Register { .. }, _) => {}
-            (PrCommand::Unregister { .. }, Ok(_)) => request.has_unregistered = true,
+            (PrCommand::Unregister { .. }, Ok(_)) => {
+                request.has_unregistered = true;
+                self.beside_earlier_key.take_if(|path| *path == index);
+            }
             // The end of the reservation raises a unit attention on the other paths.
             (_, Err(error)) if request.has_unregistered && !error.outcome_unknown() => {
                 request.tried[index] = !matches!(error, PrError::UnitAttention { .. });
