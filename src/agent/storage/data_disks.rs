@@ -196,3 +196,21 @@ impl DataDisks {
         self.threads[0] = Some((1, Some(thread)));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stalled_disk_blocks_other_nodes_only_below_a_cluster_file_system() {
+        // A disk without a reader has stalled.
+        let mut disks = DataDisks::new(Vec::new());
+        disks.active.set(0, true);
+        for (mounted_index, is_blocking) in [(0, true), (1, false)] {
+            let mut mounted = DiskSet::EMPTY;
+            mounted.set(mounted_index, true);
+            let reads = disks.reads(0, 5000, mounted);
+            assert_eq!((reads.stalled, reads.is_blocking), (disks.active, is_blocking));
+        }
+    }
+}
