@@ -84,9 +84,16 @@ pub fn reboot(story: &Story, lab: &Lab, ids: impl Iterator<Item = u8> + Clone) -
     wait_on(lab, ids, "[ ! -e /run/old-boot ]")
 }
 
-/// Repeats a command on each of these nodes in turn, until it succeeds there.
-pub fn wait_on(lab: &Lab, mut ids: impl Iterator<Item = u8>, command: &str) -> Result<()> {
-    ids.try_for_each(|id| shell::wait_for(&shell::socket(lab, id), command, DONE_WITHIN))
+/// Repeats a command on these nodes at the same time, until it has succeeded on each.
+pub fn wait_on(lab: &Lab, ids: impl Iterator<Item = u8>, command: &str) -> Result<()> {
+    std::thread::scope(|scope| {
+        let start = |id| {
+            let socket = shell::socket(lab, id);
+            scope.spawn(move || shell::wait_for(&socket, command, DONE_WITHIN))
+        };
+        let threads: Vec<_> = ids.map(start).collect();
+        threads.into_iter().try_for_each(|thread| thread.join().expect("a shell does not panic"))
+    })
 }
 
 /// Runs a command on these nodes at the same time. It must succeed on all. Returns their outputs.
