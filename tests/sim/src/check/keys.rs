@@ -100,7 +100,9 @@ impl Checker {
                 SlotRead::Empty => *before = None,
                 SlotRead::Unreadable => {}
                 SlotRead::Valid(slot) => {
-                    let changed = before.replace(slot.sequence).is_some_and(|sequence| sequence != slot.sequence);
+                    let changed = before.is_some_and(|(_, sequence)| sequence != slot.sequence);
+                    // After a stale read, the newest version comes again. That is no sign of its owner's life.
+                    *before = Some((slot.incarnation, slot.sequence)).max(*before);
                     if changed && slot.flags.contains(NodeFlags::QUORATE) {
                         entry.quorate_shown = Some(now);
                     }

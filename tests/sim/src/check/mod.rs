@@ -82,7 +82,7 @@ pub struct IncarnationRecord {
     /// read.
     pub quorate_shown: Option<Micros>,
     /// The sequence number of each node's slot, as last read by this node.
-    pub slots_shown: Vec<Option<u64>>,
+    pub slots_shown: Vec<Option<(Incarnation, u64)>>,
     /// The registration on each disk.
     pub registers: BTreeMap<u8, RegisterState>,
 }
