@@ -224,6 +224,13 @@ pub struct Failure {
     pub fault: Fault,
 }
 
+impl Failure {
+    /// Does this failure make the cluster less healthy?
+    pub fn is_fault(self) -> bool {
+        self.operation != Operation::Probe && !self.fault.is_of_upgrade()
+    }
+}
+
 /// The state of a service on one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub enum State {

@@ -27,6 +27,7 @@ mod cx;
 pub mod event;
 #[cfg(test)]
 mod fixture;
+pub mod leaving;
 pub mod lockspaces;
 mod node;
 pub mod plocks;

@@ -12,13 +12,13 @@ use super::disk_changes;
 use super::messages::plocks::{User, is_stalled};
 use super::messages::services::some_nodes;
 use super::messages::{Disk, WithNames};
-use super::services::notes::{self, OBSTACLES_MAX};
+use super::services::notes::OBSTACLES_MAX;
 use super::services::row::{Condition, Row, rows};
 use super::snapshot::{Leaving, Snapshot};
 use super::trouble::{Reason, Subjects, Trouble, Troubles};
 use crate::api::report::{Health, PLANNED_MS};
 use crate::base::directives::Flags;
-use crate::base::service::Obstacle;
+use crate::base::service::{Failure, Obstacle};
 use crate::base::{NodeId, NodeSet, PlockUsage, Version};
 use crate::cluster::status::{DiskRole, NodeStatus, Stage};
 use crate::config::Locks;
@@ -165,7 +165,7 @@ fn plocks(snapshot: &Snapshot<'_>, emit: Emit<'_>) -> fmt::Result {
 
 fn service(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     let (snapshot, name, condition) = (row.snapshot, row.name(), row.condition());
-    let failed = row.nodes_with(|report| report.tainted || report.failure.is_some_and(notes::is_fault));
+    let failed = row.nodes_with(|report| report.tainted || report.failure.is_some_and(Failure::is_fault));
     let down_ms = match condition {
         Condition::Unknown => return Ok(()),
         Condition::Running => None,

@@ -10,6 +10,7 @@ use crate::base::limits::{OUTPUT_LINE_BYTES_MAX, PATH_BYTES_MAX, RESOURCE_LINE_B
 use crate::base::lockspace::{LockspaceError, LockspaceName};
 use crate::base::trace::Ring;
 use crate::base::{ConfigStamp, Durations, NodeFailure, NodeId, NodeSet, ServiceId, Text, Version};
+use crate::cluster::leaving;
 use crate::cluster::plocks::report::{Notice, Report};
 use crate::cluster::requests::{Departure, DepartureReason};
 use crate::cluster::services::{Overview, ServiceRefused};
@@ -173,6 +174,18 @@ pub enum Leaving {
     Asking,
     /// The node has left.
     Gone,
+}
+
+impl Leaving {
+    /// `None` if the node is not leaving.
+    pub const fn of(leaving: leaving::Leaving) -> Option<Leaving> {
+        match leaving {
+            leaving::Leaving::No => None,
+            leaving::Leaving::Closing { .. } => Some(Leaving::Closing),
+            leaving::Leaving::Asking { .. } => Some(Leaving::Asking),
+            leaving::Leaving::Gone => Some(Leaving::Gone),
+        }
+    }
 }
 
 impl Display for Leaving {

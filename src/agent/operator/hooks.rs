@@ -16,7 +16,7 @@ use crate::agent::worker::Worker;
 use crate::api::report::Health;
 use crate::base::directives::Amendment;
 use crate::base::limits::{COMMAND_BYTES_MAX, HOOK_QUEUE_MAX, HOOK_TEXT_BYTES_MAX, NAME_BYTES_MAX, NODES_MAX};
-use crate::base::service::{Operation, State};
+use crate::base::service::State;
 use crate::base::trace::Entry;
 use crate::base::{Incarnation, NodeId, NodeSet, ServiceId, View, ViewId};
 use crate::cluster::requests::{Departure, DepartureReason};
@@ -368,11 +368,7 @@ fn service_kind(event: ServiceEvent) -> Option<(Kind, Option<NodeId>)> {
     let (kind, node) = match event {
         ServiceEvent::State(_, node, State::Running) => (Kind::ServiceStarted, node),
         ServiceEvent::State(_, node, state) if !state.holds() => (Kind::ServiceStopped, node),
-        ServiceEvent::Failed(_, node, failure)
-            if failure.operation != Operation::Probe && !failure.fault.is_of_upgrade() =>
-        {
-            (Kind::ServiceFailed, node)
-        }
+        ServiceEvent::Failed(_, node, failure) if failure.is_fault() => (Kind::ServiceFailed, node),
         _ => return None,
     };
     Some((kind, Some(node)))

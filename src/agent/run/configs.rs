@@ -3,10 +3,10 @@
 use super::Agent;
 use crate::agent::host::watchdog;
 use crate::agent::machine::Machine;
-use crate::agent::workload::leaving::Leaving;
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::Settings;
 use crate::cluster::event::Event;
+use crate::cluster::leaving::Leaving;
 use crate::config::change;
 use crate::drv::os::clock;
 use crate::wire::Message;

@@ -2,8 +2,8 @@
 
 use super::Agent;
 use crate::agent::machine::Machine;
-use crate::agent::workload::leaving::Leaving;
 use crate::base::NodeSet;
+use crate::cluster::leaving::Leaving;
 use crate::cluster::plocks::Membership;
 use crate::drv::os::clock;
 use crate::ui::AgentEvent;

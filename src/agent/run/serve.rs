@@ -10,9 +10,9 @@ use crate::agent::host::system::Host;
 use crate::agent::machine::Machine;
 use crate::agent::net::peers::Peers;
 use crate::agent::operator::logger;
-use crate::agent::workload::leaving::Leaving;
 use crate::api::State;
 use crate::base::{Account, NodeFailure, NodeSet, Text, Version};
+use crate::cluster::leaving::Leaving;
 use crate::cluster::requests::{DEPARTURES_MAX, Departure, DepartureReason};
 use crate::drv::os::{process, reset};
 use crate::heuristics::Tracker;
@@ -101,7 +101,7 @@ impl Agent {
                     busy_resource: &|service| node.busy_resource(service),
                     names: event_log.service_names(),
                 },
-                leaving: leaving.info(),
+                leaving: crate::ui::snapshot::Leaving::of(*leaving),
                 request_pending: request_pending || accepted.get().is_some(),
                 departures: node.departures(),
                 on_one_network: machine.peers.on_one_network(),

@@ -2,8 +2,8 @@
 
 use super::Agent;
 use crate::agent::host::system::Host;
-use crate::agent::workload::leaving::Leaving;
 use crate::cluster::event::{Event, System};
+use crate::cluster::leaving::Leaving;
 use crate::drv::os::clock;
 
 impl Agent {

@@ -2,7 +2,6 @@
 //! separate processes. The main loop starts them, reads their output without blocking, and reaps them.
 
 pub(crate) mod gate;
-pub(crate) mod leaving;
 pub(crate) mod mounts;
 pub(crate) mod watcher;
 

@@ -1,5 +1,7 @@
 //! A snapshot of the core's state for the console, the socket and tests. It includes the reason why the node waits.
 
+pub mod progress;
+pub mod service;
 pub(super) mod snapshot;
 mod waiting;
 

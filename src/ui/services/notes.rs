@@ -4,11 +4,11 @@ use core::fmt::{self, Arguments, Write};
 
 use super::row::{Condition, Row};
 use crate::base::directives::Flags;
-use crate::base::service::{Failure, Obstacle, OnStuck, Operation, State};
+use crate::base::service::{Failure, Obstacle, State};
 use crate::base::{NodeId, ServiceId};
-use crate::cluster::requests::RequestRefused;
 use crate::cluster::services::{StuckNotReset, TaintedNotReset};
 use crate::cluster::status::Stage;
+use crate::cluster::status::service::NotReset;
 use crate::ui::messages::services::{remedy, resource_name, some_nodes};
 use crate::ui::messages::{Age, Plain, WithNames};
 use crate::ui::snapshot::Snapshot;
@@ -75,16 +75,11 @@ fn error_mark(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
 
 /// A failure on a node that no longer holds the service, and has no obstacle that would tell of it.
 fn earlier_failure(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
-    let nodes = row.nodes_with(|report| report.failure.is_some_and(is_fault)).without(row.holders());
+    let nodes = row.nodes_with(|report| report.failure.is_some_and(Failure::is_fault)).without(row.holders());
     let node = nodes.iter().find(|node| !matches!(row.obstacle(*node), Some(Obstacle::Failed(_))));
     let Some((node, failure)) = node.and_then(|node| Some((node, row.report(node).failure?))) else { return Ok(()) };
     let (on, what) = (row.snapshot.name(node), WithNames(row.snapshot, (row.service.id(), failure)));
     emit(format_args!("last failure on {on}: {what}; see `events` there."))
-}
-
-/// Does this failure make the cluster less healthy?
-pub fn is_fault(failure: Failure) -> bool {
-    failure.operation != Operation::Probe && !failure.fault.is_of_upgrade()
 }
 
 /// Rule S2: the copies that the cluster has not started, and that do not endanger the data.
@@ -137,7 +132,7 @@ fn tainted(row: &Row<'_>, node: NodeId, emit: Emit<'_>) -> fmt::Result {
                 return write!(f, "{on} is not reset, because another node was. `fence {on}` does it anyway.");
             }
             Some(Some(TaintedNotReset::NoHeir)) => "no other node could take over",
-            Some(None) if is_needed_for_quorum(row, node) => "the cluster would lose quorum without it",
+            Some(None) if row.is_needed_for_quorum(node) => "the cluster would lose quorum without it",
             Some(None) => {
                 let (delay, name) = (Age(u64::from(snapshot.agent.cluster.timing.max_disk_stall_ms)), row.name());
                 return write!(f, "{on} WILL BE RESET if this lasts {delay}. `service freeze {name}` prevents that.");
@@ -146,11 +141,6 @@ fn tainted(row: &Row<'_>, node: NodeId, emit: Emit<'_>) -> fmt::Result {
         write!(f, "That is no reason to reset {on}, because {why}.")
     });
     emit(format_args!("a disk has failed on {on}, whose last writes may still arrive. {fate}"))
-}
-
-fn is_needed_for_quorum(row: &Row<'_>, node: NodeId) -> bool {
-    let refused = row.snapshot.status.nodes.iter().find(|other| other.id == node).and_then(|node| node.fence_refused);
-    matches!(refused, Some(RequestRefused::Votes { .. }))
 }
 
 /// Why a service that should run has no owner.
@@ -264,7 +254,7 @@ fn directive(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
 
 /// The coordinator's response to a node that cannot stop a service (rule V3).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+enum Fate {
     /// The node is reset.
     Reset,
     /// For this reason it is reset only with `--force`.
@@ -273,27 +263,19 @@ pub enum Fate {
     Stays(&'static str),
 }
 
-/// Predicts the coordinator's decision about a node on which the service is stuck.
-pub fn fate(row: &Row<'_>, node: NodeId) -> Fate {
-    let status = row.snapshot.status;
-    let report = row.report(node);
-    if !status.quorate {
-        Fate::Stays("it has no quorum")
-    } else if row.has(Flags::FROZEN) {
-        Fate::Stays("the service is frozen")
-    } else if is_needed_for_quorum(row, node) {
-        Fate::Stays("the cluster would lose quorum without it")
-    } else if report.on_stuck == OnStuck::Reset {
-        Fate::Reset
-    } else {
-        match row.spared(node) {
-            Some(StuckNotReset::PlannedStop) => Fate::Asks("this stop is not a failover"),
-            Some(StuckNotReset::ResetUsed) => Fate::Asks("a node was already reset for this service"),
-            Some(StuckNotReset::Untried) => Fate::Asks("the service has never run as it is configured"),
-            Some(StuckNotReset::HeldElsewhere) => Fate::Asks("another node holds the service too"),
-            Some(StuckNotReset::Holds(_)) => Fate::Asks("it runs a service that is frozen or can run nowhere else"),
-            None if row.next().is_none() => Fate::Asks("no other node could take over"),
-            None => Fate::Reset,
-        }
+fn fate(row: &Row<'_>, node: NodeId) -> Fate {
+    match row.why_not_reset(node) {
+        None => Fate::Reset,
+        Some(NotReset::NoQuorum) => Fate::Stays("it has no quorum"),
+        Some(NotReset::Frozen) => Fate::Stays("the service is frozen"),
+        Some(NotReset::NeededForQuorum) => Fate::Stays("the cluster would lose quorum without it"),
+        Some(NotReset::NoHeir) => Fate::Asks("no other node could take over"),
+        Some(NotReset::Spared(why)) => Fate::Asks(match why {
+            StuckNotReset::PlannedStop => "this stop is not a failover",
+            StuckNotReset::ResetUsed => "a node was already reset for this service",
+            StuckNotReset::Untried => "the service has never run as it is configured",
+            StuckNotReset::HeldElsewhere => "another node holds the service too",
+            StuckNotReset::Holds(_) => "it runs a service that is frozen or can run nowhere else",
+        }),
     }
 }

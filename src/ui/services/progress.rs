@@ -3,16 +3,16 @@
 
 use core::fmt::Write;
 
-use super::notes::{self, Fate, fate};
+use super::notes;
 use super::requests::resolve;
 use super::row::{Condition, Row, rows};
-use crate::api::State as Progress;
-use crate::api::State::{Done, Failed, Waiting};
+use crate::api;
+use crate::base::NodeId;
 use crate::base::directives::{Flags, ServiceRequest, Verb};
-use crate::base::service::{Obstacle, Order, ServiceReport, State};
-use crate::base::{NodeId, NodeSet};
+use crate::base::service::{Order, State};
 use crate::cluster::services::ServiceRefused::NoDisk;
-use crate::cluster::status::Stage;
+use crate::cluster::status::progress::Progress::{Done, Failed, Waiting};
+use crate::cluster::status::progress::{self, Progress, of_drain, of_service, of_start, stays_stuck};
 use crate::cluster::trace::{ServiceEvent, Trace};
 use crate::ui::messages::services::some_nodes;
 use crate::ui::reply::{Outcome, outcome};
@@ -23,7 +23,7 @@ const UNCONFIRMED: &str = "Waiting for all members to confirm; see `status`.";
 
 /// Answers a client that waits for this command.
 pub fn answer(command: &ServiceCommand, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
-    let mut print = |state, text: &str| outcome(state, text, out);
+    let mut print = |progress: Progress, text: &str| outcome(progress.into(), text, out);
     let (status, services) = (snapshot.status, &snapshot.agent.services);
     let Some(asked) = resolve(command, snapshot) else {
         return print(Failed, "The configuration has no such service or node any more.");
@@ -60,7 +60,7 @@ pub fn answer(command: &ServiceCommand, snapshot: &Snapshot<'_>, out: &mut dyn W
         None => of_node(request.verb == Verb::Drain, request.node.unwrap_or(status.node), snapshot, out),
     }?;
     let should_last = matches!(request.verb, Verb::Stop | Verb::Freeze | Verb::Drain);
-    if progress == Done && should_last && snapshot.agent.cluster.qdisk.is_none() {
+    if progress == api::State::Done && should_last && snapshot.agent.cluster.qdisk.is_none() {
         writeln!(out, "There is no quorum disk, so this is forgotten if most nodes reboot at once.")?;
     }
     Ok(progress)
@@ -68,7 +68,7 @@ pub fn answer(command: &ServiceCommand, snapshot: &Snapshot<'_>, out: &mut dyn W
 
 /// Answers a client that waits until a new configuration has taken effect on this service.
 pub fn settled(name: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
-    let mut print = |state, text: &str| outcome(state, text, out);
+    let mut print = |progress: Progress, text: &str| outcome(progress.into(), text, out);
     let Some(row) = Row::named(snapshot, name) else {
         return print(Failed, "The configuration has no such service.");
     };
@@ -104,10 +104,18 @@ pub fn settled(name: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outc
     describe(progress, &row, None, out)
 }
 
-/// Rule V6: until every member has reported, one may still act on an older order.
 fn all_know(snapshot: &Snapshot<'_>) -> bool {
-    let reported = snapshot.agent.services.overview.is_some_and(|overview| overview.behind().is_empty());
-    reported && snapshot.status.quorate && snapshot.status.stage == Stage::Active
+    snapshot.agent.services.overview.is_some_and(|overview| progress::all_know(snapshot.status, &overview))
+}
+
+impl From<Progress> for api::State {
+    fn from(progress: Progress) -> api::State {
+        match progress {
+            Done => api::State::Done,
+            Waiting => api::State::Waiting,
+            Failed => api::State::Failed,
+        }
+    }
 }
 
 /// Is this a stop that takes effect on this node alone?
@@ -139,81 +147,23 @@ fn carried_out(command: &ServiceCommand, asked: ServiceRequest, snapshot: &Snaps
     Some(asked)
 }
 
-fn of_service(request: ServiceRequest, row: &Row<'_>) -> Progress {
-    let done_if = |done| if done { Done } else { Waiting };
-    // A flag that contradicts the request was set by a later one.
-    match request.verb {
-        verb if row.has(Flags::FROZEN) != (verb == Verb::Freeze) => Failed,
-        Verb::Freeze => done_if(row.nodes_with(|report| report.busy).is_empty()),
-        Verb::Thaw => Done,
-        Verb::Stop if !row.has(Flags::STOPPED) || stays_stuck(row) => Failed,
-        Verb::Stop => done_if(row.nodes_with(|report| report.state != State::Stopped).is_empty()),
-        _ if row.has(Flags::PINNED) && of_start(row, None) == Waiting => Waiting,
-        _ if request.node.zip(row.directive().moved_to).is_some_and(|(asked, now)| asked != now) => Failed,
-        // If the named node fails, the operator needs to know where the service ends up.
-        _ if of_start(row, None) == Waiting => Waiting,
-        // The coordinator has given the move up.
-        _ if request.node.is_some_and(|node| Some(node) != row.owner()) && row.directive().moved_to.is_none() => Failed,
-        _ => of_start(row, request.node),
-    }
-}
-
-fn stays_stuck(row: &Row<'_>) -> bool {
-    let is_called_off = |node| row.report(node).was_well && row.obstacle(node).is_none() && !row.has(Flags::STOPPED);
-    row.stuck().iter().any(|node| fate(row, node) != Fate::Reset && !is_called_off(node))
-}
-
-/// The progress towards running on the target, or on any node.
-fn of_start(row: &Row<'_>, target: Option<NodeId>) -> Progress {
-    let is_target = |node: &NodeId| target.is_none_or(|target| target == *node);
-    let may_run = |node| match row.obstacle(node) {
-        _ if !row.tainted().is_subset(NodeSet::of(node)) => false,
-        None | Some(Obstacle::Booting | Obstacle::OldConfig) => true,
-        // The node is probing again.
-        Some(Obstacle::Failed(_)) => row.report(node).state == State::Unknown,
-        Some(_) => false,
-    };
-    // The give-up that a standby keeps of an old failure bars only a fail-back.
-    let is_untried = |report: ServiceReport| report.give_ups == 0 || (target.is_none() && report.failure.is_none());
-    // A start that is under way gets its time, however often it has failed before.
-    let starting = if row.condition() == Condition::Starting { row.holders() } else { NodeSet::EMPTY };
-    let candidates = row.nodes_with(is_untried).union(starting);
-    if row.has(Flags::STOPPED | Flags::FROZEN) || stays_stuck(row) {
-        Failed
-    } else if row.condition() == Condition::Running && row.owner().as_ref().is_some_and(is_target) {
-        Done
-    } else if row.condition() == Condition::Stopping || candidates.iter().filter(is_target).any(may_run) {
-        Waiting
-    } else {
-        Failed
-    }
-}
-
-/// A drain is done when the node holds nothing, and all services that can run elsewhere do.
+/// Answers for a drain, or for the end of one.
 fn of_node(drain: bool, node: NodeId, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
     let name = snapshot.name(node);
     if snapshot.drained().contains(node) != drain {
-        return outcome(Failed, format_args!("A later request about {name} has reversed this one; see `events`."), out);
+        return outcome(
+            Failed.into(),
+            format_args!("A later request about {name} has reversed this one; see `events`."),
+            out,
+        );
     }
-    let progress_of = |row: &Row<'_>| match row.report(node).state {
-        state if !(drain && state.holds()) => {
-            if of_start(row, None) == Waiting || (row.condition() == Condition::Starting && !row.has(Flags::FROZEN)) {
-                Waiting
-            } else {
-                Done
-            }
-        }
-        state if state == State::Found || row.has(Flags::FROZEN) || stays_stuck(row) => Failed,
-        _ if row.tainted().contains(node) => Failed,
-        _ => Waiting,
-    };
     for progress in [Failed, Waiting] {
-        if let Some(row) = rows(snapshot).find(|row| progress_of(row) == progress) {
+        if let Some(row) = rows(snapshot).find(|row| of_drain(drain, node, row) == progress) {
             describe(progress, &row, None, out)?;
             if progress == Failed {
                 writeln!(out, "{name} stays drained until `undrain {name}`.")?;
             }
-            return Ok(progress);
+            return Ok(progress.into());
         }
     }
     writeln!(out, "{name} {}.", if drain { "is drained, and runs no service" } else { "may run services again" })?;
@@ -224,7 +174,7 @@ fn of_node(drain: bool, node: NodeId, snapshot: &Snapshot<'_>, out: &mut dyn Wri
         }
         _ => writeln!(out, "Service {} is NOT running; see `services`.", row.name()),
     })?;
-    Ok(Done)
+    Ok(Done.into())
 }
 
 /// Answers with the service's condition, and after a failure with the reasons. `target` is the node that was asked for.
@@ -248,5 +198,5 @@ fn describe(progress: Progress, row: &Row<'_>, target: Option<NodeId>, out: &mut
     } else if progress == Waiting {
         notes::each(row, &mut |note| writeln!(out, "{name}: {note}"))?;
     }
-    Ok(progress)
+    Ok(progress.into())
 }

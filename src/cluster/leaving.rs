@@ -4,9 +4,7 @@
 //! By the time the others are asked, this machine no longer writes to the shared disks. So it may also exit without an
 //! answer, and the others fence it like any node that is silent.
 
-use std::fmt;
-
-use crate::ui::snapshot;
+use core::fmt;
 
 /// Time limit for stopping the workload. If it is exceeded, the node stays in the cluster.
 const CLOSE_MS: u64 = 60_000;
@@ -102,16 +100,6 @@ impl Leaving {
         *self = Leaving::Gone;
         Next::End(end)
     }
-
-    /// Progress, for status output.
-    pub fn info(&self) -> Option<snapshot::Leaving> {
-        match self {
-            Leaving::No => None,
-            Leaving::Closing { .. } => Some(snapshot::Leaving::Closing),
-            Leaving::Asking { .. } => Some(snapshot::Leaving::Asking),
-            Leaving::Gone => Some(snapshot::Leaving::Gone),
-        }
-    }
 }
 
 #[cfg(test)]
@@ -127,10 +115,7 @@ mod tests {
         assert_eq!(leaving.turn(3_000, true, false, 10_000), Next::Ask);
         assert_eq!(leaving.turn(3_500, true, false, 10_000), Next::Wait);
         assert_eq!(leaving.turn(4_000, true, true, 10_000), Next::End(End::Left));
-        assert_eq!(
-            (leaving.turn(5_000, true, true, 10_000), leaving.info()),
-            (Next::Wait, Some(snapshot::Leaving::Gone))
-        );
+        assert_eq!((leaving.turn(5_000, true, true, 10_000), leaving), (Next::Wait, Leaving::Gone));
     }
 
     #[test]

@@ -1,0 +1,95 @@
+//! How far an operator's request about services has come, according to the view and the reports.
+
+use super::service::{Condition, ServiceStatus};
+use super::{Stage, Status};
+use crate::base::directives::{Flags, ServiceRequest, Verb};
+use crate::base::service::{Obstacle, ServiceReport, State};
+use crate::base::{NodeId, NodeSet};
+use crate::cluster::services::Overview;
+use Progress::{Done, Failed, Waiting};
+
+/// The answer to a command that waits. Of several parts, the greatest one counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Progress {
+    /// The goal is reached.
+    Done,
+    /// The goal may still be reached.
+    Waiting,
+    /// The goal will not be reached without a repair or another request.
+    Failed,
+}
+
+/// Rule V6: until every member has reported, one may still act on an older order. No answer counts before that.
+pub fn all_know(status: &Status, overview: &Overview<'_>) -> bool {
+    overview.behind().is_empty() && status.quorate && status.stage == Stage::Active
+}
+
+/// The progress of a request about this service, as a view has carried it out.
+pub fn of_service(request: ServiceRequest, service: &ServiceStatus<'_>) -> Progress {
+    let done_if = |done| if done { Done } else { Waiting };
+    // A flag that contradicts the request was set by a later one.
+    match request.verb {
+        verb if service.has(Flags::FROZEN) != (verb == Verb::Freeze) => Failed,
+        Verb::Freeze => done_if(service.nodes_with(|report| report.busy).is_empty()),
+        Verb::Thaw => Done,
+        Verb::Stop if !service.has(Flags::STOPPED) || stays_stuck(service) => Failed,
+        Verb::Stop => done_if(service.nodes_with(|report| report.state != State::Stopped).is_empty()),
+        _ if service.has(Flags::PINNED) && of_start(service, None) == Waiting => Waiting,
+        _ if request.node.zip(service.directive().moved_to).is_some_and(|(asked, now)| asked != now) => Failed,
+        // If the named node fails, the operator needs to know where the service ends up.
+        _ if of_start(service, None) == Waiting => Waiting,
+        // The coordinator has given the move up.
+        _ if request.node.is_some_and(|node| Some(node) != service.owner())
+            && service.directive().moved_to.is_none() =>
+        {
+            Failed
+        }
+        _ => of_start(service, request.node),
+    }
+}
+
+/// Is it stuck, and will neither a reset nor rule S3 end that?
+pub fn stays_stuck(service: &ServiceStatus<'_>) -> bool {
+    let is_called_off =
+        |node| service.report(node).was_well && service.obstacle(node).is_none() && !service.has(Flags::STOPPED);
+    service.stuck().iter().any(|node| service.why_not_reset(node).is_some() && !is_called_off(node))
+}
+
+/// The progress towards running on the target, or on any node.
+pub fn of_start(service: &ServiceStatus<'_>, target: Option<NodeId>) -> Progress {
+    let is_target = |node: &NodeId| target.is_none_or(|target| target == *node);
+    let may_run = |node| match service.obstacle(node) {
+        _ if !service.tainted().is_subset(NodeSet::of(node)) => false,
+        None | Some(Obstacle::Booting | Obstacle::OldConfig) => true,
+        // The node is probing again.
+        Some(Obstacle::Failed(_)) => service.report(node).state == State::Unknown,
+        Some(_) => false,
+    };
+    // The give-up that a standby keeps of an old failure bars only a fail-back.
+    let is_untried = |report: ServiceReport| report.give_ups == 0 || (target.is_none() && report.failure.is_none());
+    // A start that is under way gets its time, however often it has failed before.
+    let starting = if service.condition() == Condition::Starting { service.holders() } else { NodeSet::EMPTY };
+    let candidates = service.nodes_with(is_untried).union(starting);
+    if service.has(Flags::STOPPED | Flags::FROZEN) || stays_stuck(service) {
+        Failed
+    } else if service.condition() == Condition::Running && service.owner().as_ref().is_some_and(is_target) {
+        Done
+    } else if service.condition() == Condition::Stopping || candidates.iter().filter(is_target).any(may_run) {
+        Waiting
+    } else {
+        Failed
+    }
+}
+
+/// This service's part in a drain of the node, or in the end of one. A drain is done when the node holds nothing, and
+/// all services that can run elsewhere do.
+pub fn of_drain(drain: bool, node: NodeId, service: &ServiceStatus<'_>) -> Progress {
+    let state = service.report(node).state;
+    let is_frozen = service.has(Flags::FROZEN);
+    if drain && state.holds() {
+        let stays = state == State::Found || is_frozen || stays_stuck(service) || service.tainted().contains(node);
+        return if stays { Failed } else { Waiting };
+    }
+    let is_starting = service.condition() == Condition::Starting && !is_frozen;
+    if is_starting || of_start(service, None) == Waiting { Waiting } else { Done }
+}

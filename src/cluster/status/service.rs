@@ -1,0 +1,249 @@
+//! One service as this node sees it: the reports of all members, summed up in one word.
+
+use super::Status;
+use crate::base::directives::{Directive, Flags};
+use crate::base::service::{Obstacle, OnStuck, Order, ServiceReport, State};
+use crate::base::{NodeId, NodeSet};
+use crate::cluster::requests::RequestRefused;
+use crate::cluster::services::{Overview, StuckNotReset, TaintedNotReset};
+
+/// The state of a service in the whole cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Condition {
+    /// Its owner has started all resources.
+    Running,
+    /// It was started, and is not checked, because one of its disks does not answer.
+    Unchecked,
+    /// Its owner is starting it.
+    Starting,
+    /// Its owner is stopping it.
+    Stopping,
+    /// Its owner cannot stop it.
+    Stuck,
+    /// The service is active on a node on which the cluster has not started it.
+    Found,
+    /// The service is or was active on several nodes.
+    Conflict,
+    /// An operator has stopped it.
+    Stopped,
+    /// It should run, and has no owner yet.
+    Waiting,
+    /// It should run, and has failed on every node that may run it. One of them may keep its earlier resources.
+    Failed,
+    /// This node has no quorum, and does not hold it.
+    Unknown,
+}
+
+impl Condition {
+    /// The word in text, JSON and metrics.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Condition::Running => "running",
+            Condition::Unchecked => "no-disk",
+            Condition::Starting => "starting",
+            Condition::Stopping => "stopping",
+            Condition::Stuck => "stuck",
+            Condition::Found => "found",
+            Condition::Conflict => "conflict",
+            Condition::Stopped => "stopped",
+            Condition::Waiting => "waiting",
+            Condition::Failed => "failed",
+            Condition::Unknown => "unknown",
+        }
+    }
+}
+
+/// Why a node that cannot stop a service is not reset (rule V3).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NotReset {
+    /// There is no quorum.
+    NoQuorum,
+    /// The service is frozen.
+    Frozen,
+    /// The cluster would lose quorum without the node.
+    NeededForQuorum,
+    /// No other node could take over. `--force` lifts this.
+    NoHeir,
+    /// `--force` lifts this too.
+    Spared(StuckNotReset),
+}
+
+/// One service in the whole cluster.
+#[derive(Debug, Clone, Copy)]
+pub struct ServiceStatus<'a> {
+    status: &'a Status,
+    overview: Option<&'a Overview<'a>>,
+    index: usize,
+}
+
+impl<'a> ServiceStatus<'a> {
+    /// The service at this position of the configuration. A node that is no member has no `overview`.
+    pub fn new(status: &'a Status, overview: Option<&'a Overview<'a>>, index: usize) -> ServiceStatus<'a> {
+        ServiceStatus { status, overview, index }
+    }
+
+    /// All services of the overview.
+    pub fn all(status: &'a Status, overview: &'a Overview<'a>) -> impl Iterator<Item = ServiceStatus<'a>> {
+        (0..overview.specs.len()).map(move |index| ServiceStatus::new(status, Some(overview), index))
+    }
+
+    /// Its position in the configuration.
+    pub fn index(&self) -> usize {
+        self.index
+    }
+
+    /// The overview, unless the reports of other nodes may be outdated.
+    pub fn current(&self) -> Option<&'a Overview<'a>> {
+        self.overview.filter(|_| self.status.quorate)
+    }
+
+    /// The view's directive for it.
+    pub fn directive(&self) -> Directive {
+        self.overview.map_or(Directive::NONE, |overview| overview.directive(self.index))
+    }
+
+    /// Does its directive have any of these flags?
+    pub fn has(&self, flags: Flags) -> bool {
+        self.directive().flags.intersects(flags)
+    }
+
+    /// False if an operator has stopped it. One that a conflict has stopped is still wanted.
+    pub fn is_enabled(&self) -> bool {
+        !self.has(Flags::STOPPED) || self.has(Flags::CONFLICT)
+    }
+
+    /// A member's report on it.
+    pub fn report(&self, node: NodeId) -> ServiceReport {
+        self.overview.map(|overview| overview.report(self.index, node)).unwrap_or_default()
+    }
+
+    /// The members whose reports pass the test. Without quorum only this node's report counts.
+    pub fn nodes_with(&self, test: impl Fn(ServiceReport) -> bool) -> NodeSet {
+        let nodes = self.current().map_or(NodeSet::of(self.status.node), |overview| overview.view.members);
+        nodes.iter().filter(|node| test(self.report(*node))).collect()
+    }
+
+    /// The members on which it is in this state.
+    pub fn nodes_in(&self, state: State) -> NodeSet {
+        self.nodes_with(|report| report.state == state)
+    }
+
+    /// The members that hold resources of it. Stray copies count only if there is nothing else.
+    pub fn holders(&self) -> NodeSet {
+        let owners = self.nodes_with(|report| report.state.holds() && !report.is_stray());
+        if owners.is_empty() { self.strays() } else { owners }
+    }
+
+    /// The members that have a stray copy of it.
+    pub fn strays(&self) -> NodeSet {
+        self.nodes_with(|report| report.is_stray())
+    }
+
+    /// The holders that cannot stop it.
+    pub fn stuck(&self) -> NodeSet {
+        self.nodes_in(State::Stuck).intersection(self.holders())
+    }
+
+    /// Are resources of which there must be one copy active on several members?
+    pub fn is_doubled(&self) -> bool {
+        self.holders().without(self.strays()).count() > 1
+    }
+
+    /// The only member that holds it.
+    pub fn owner(&self) -> Option<NodeId> {
+        Some(self.holders()).filter(|holders| holders.count() == 1)?.first()
+    }
+
+    /// The coordinator's latest order for it.
+    pub fn order(&self) -> Order {
+        self.current().map_or(Order::Keep, |overview| overview.plan.orders[self.index])
+    }
+
+    /// The members on which a service of the previous configuration is in its way.
+    pub fn outdated(&self) -> NodeSet {
+        self.nodes_with(|report| report.obstacle == Some(Obstacle::OldConfig))
+    }
+
+    /// The node that would run it next.
+    pub fn next(&self) -> Option<NodeId> {
+        self.current()?.best(self.index)
+    }
+
+    /// Why the node is not reset if it cannot stop it.
+    pub fn spared(&self, node: NodeId) -> Option<StuckNotReset> {
+        self.current()?.spared(self.index, node)
+    }
+
+    /// The members that it may leave only by a fence.
+    pub fn tainted(&self) -> NodeSet {
+        self.nodes_with(|report| report.tainted)
+    }
+
+    /// `None` if it can run on this tainted node. Otherwise the reason why that node is not evicted, if there is one.
+    pub fn stranded(&self, node: NodeId) -> Option<Option<TaintedNotReset>> {
+        let overview = self.current().filter(|overview| overview.is_stranded(self.index, node))?;
+        Some(overview.kept(self.index, node))
+    }
+
+    /// Why the node cannot run it.
+    pub fn obstacle(&self, node: NodeId) -> Option<Obstacle> {
+        self.current()?.obstacle(self.index, node)
+    }
+
+    /// Each obstacle once, with the nodes that have it. Nodes that the service does not list are left out.
+    pub fn obstacles(&self) -> impl Iterator<Item = (NodeSet, Obstacle)> {
+        let nodes = self.status.nodes.iter().map(|node| node.id);
+        let mut rest: NodeSet =
+            nodes.filter(|node| !matches!(self.obstacle(*node), None | Some(Obstacle::NotListed))).collect();
+        core::iter::from_fn(move || {
+            let obstacle = self.obstacle(rest.first()?)?;
+            let alike = rest.iter().filter(|node| self.obstacle(*node) == Some(obstacle)).collect();
+            rest = rest.without(alike);
+            Some((alike, obstacle))
+        })
+    }
+
+    /// Its state in the whole cluster.
+    pub fn condition(&self) -> Condition {
+        let has_failed = |node| matches!(self.obstacle(node), Some(Obstacle::Failed(_)));
+        match self.holders().first().map(|node| self.report(node).state) {
+            None if self.current().is_none() => Condition::Unknown,
+            _ if !self.stuck().is_empty() => Condition::Stuck,
+            _ if self.is_doubled() || self.has(Flags::CONFLICT) => Condition::Conflict,
+            Some(State::Running) if self.owner().and_then(|it| self.report(it).lost_disk()).is_some() => {
+                Condition::Unchecked
+            }
+            Some(State::Running) => Condition::Running,
+            Some(State::Starting) if self.owner().is_some_and(|it| self.report(it).is_partly_up()) => Condition::Failed,
+            Some(State::Starting) => Condition::Starting,
+            Some(State::Found) => Condition::Found,
+            Some(_) => Condition::Stopping,
+            None if self.has(Flags::STOPPED) => Condition::Stopped,
+            None if self.next().is_none() && self.nodes_in(State::Stopped).iter().any(has_failed) => Condition::Failed,
+            None => Condition::Waiting,
+        }
+    }
+
+    /// Would the other members lose quorum without this one?
+    pub fn is_needed_for_quorum(&self, node: NodeId) -> bool {
+        let refused = self.status.nodes.iter().find(|other| other.id == node).and_then(|node| node.fence_refused);
+        matches!(refused, Some(RequestRefused::Votes { .. }))
+    }
+
+    /// Predicts the coordinator's decision about a node on which the service is stuck. `None`: the node is reset.
+    pub fn why_not_reset(&self, node: NodeId) -> Option<NotReset> {
+        if !self.status.quorate {
+            return Some(NotReset::NoQuorum);
+        }
+        if self.has(Flags::FROZEN) {
+            return Some(NotReset::Frozen);
+        }
+        if self.is_needed_for_quorum(node) {
+            return Some(NotReset::NeededForQuorum);
+        }
+        if self.report(node).on_stuck == OnStuck::Reset {
+            return None;
+        }
+        self.spared(node).map(NotReset::Spared).or(self.next().is_none().then_some(NotReset::NoHeir))
+    }
+}
