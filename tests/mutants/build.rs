@@ -157,6 +157,7 @@ fn copy(root: &Path, path: &str, out: &Path, edits: &BTreeMap<&str, Vec<(usize, 
             None => source,
         };
         let text = if path.starts_with("src/cluster/policy/") { randomize(&path, &text) } else { text };
+        let text = if path == "src/cluster/services/planner.rs" { randomize_wishes(&text) } else { text };
         let text = if path == "src/base/key.rs" {
             format!("mod real {{{text}}}\n{}", include_str!("cheap_key.rs"))
         } else {
@@ -171,7 +172,7 @@ fn randomize(path: &str, source: &str) -> String {
     if path.ends_with("/mod.rs") {
         println!("cargo::rerun-if-changed=random_policy.rs");
         let file = fs::canonicalize("random_policy.rs").expect("random_policy.rs is beside this file");
-        return format!("{source}\n#[path = {file:?}]\nmod random;\n");
+        return format!("{source}\n#[path = {file:?}]\npub(super) mod random;\n");
     }
     let is_hidden = |line: &str| line.trim().starts_with("pub") && line.contains(" fn ") && !line.contains("pub fn ");
     let hidden = source.lines().find(|line| is_hidden(line) && !line.contains("pub(super) fn "));
@@ -199,6 +200,12 @@ fn randomize(path: &str, source: &str) -> String {
         rest = &rest[end..];
     }
     text + rest
+}
+
+/// Passes each wish of the services' placement through `random::wish`.
+fn randomize_wishes(planner: &str) -> String {
+    assert_eq!(planner.matches("decision.wish").count(), 1, "the planner reads a wish in one place");
+    planner.replace("decision.wish", "crate::cluster::policy::random::wish(cx, service, decision.wish)")
 }
 
 /// Finds the snippet, ignoring white space. In the snippet, `«...»` marks the part to be replaced.

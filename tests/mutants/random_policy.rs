@@ -11,6 +11,8 @@ use crate::base::{ConfigStamp, Incarnation, NodeId, NodeSet};
 use crate::cluster::cx::Cx;
 use crate::cluster::requests::RequestRefused;
 use crate::cluster::rules::flags::Stance;
+use crate::cluster::services::Context;
+use crate::cluster::services::placement::Wish;
 use crate::cluster::status::Tolerance;
 use crate::wire::EvictionRequest;
 
@@ -31,6 +33,20 @@ pub fn answer<T: Lie>(cx: &Cx, site: &str, about: Option<NodeId>, honest: T) -> 
     let (span_ms, share_of_lies) = (of_site.pick(&[1, 100, 1_000, 10_000]), of_site.pick(&[1, 2, 8, 64]));
     let mut dice = Dice::of((cx.boot.random, site, about, cx.now_ms / span_ms));
     if dice.below(share_of_lies) == 0 { honest.lie(cx, &mut dice) } else { honest }
+}
+
+/// The wish of the placement for a service. It lies under half of the views, so that services also start and move.
+pub(in crate::cluster) fn wish(cx: &Context<'_>, service: usize, honest: Wish) -> Wish {
+    if !crate::mutant::policy_is_random() {
+        return honest;
+    }
+    let mut of_view = Dice::of((cx.view.id, cx.specs, service));
+    let mut dice = Dice::of((cx.view.id, service, cx.now_ms / of_view.pick(&[10, 300, 5_000])));
+    if of_view.coin() || dice.below(of_view.pick(&[2, 8])) != 0 {
+        return honest;
+    }
+    let node = dice.pick(&cx.view.members.iter().collect::<Vec<_>>());
+    dice.pick(&[Wish::Keep, Wish::Stop, Wish::Run(node), Wish::Run(node)])
 }
 
 pub struct Dice(DefaultHasher);

@@ -25,8 +25,10 @@ mod exchange;
 pub(super) mod glue;
 mod instance;
 mod overview;
+pub(super) mod placement;
 mod planner;
 mod probes;
+mod rules;
 pub mod spec;
 mod supervisor;
 

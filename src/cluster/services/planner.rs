@@ -1,10 +1,13 @@
-//! The coordinator's part: decides where each service runs, and what the next view has to record about it.
+//! The coordinator's part: makes the plans from the wishes of `placement`, as far as `rules` allows them, and
+//! decides what the next view has to record.
 
 use super::context::Context;
-use super::overview::{Overview, may_start};
+use super::overview::Overview;
+use super::placement::{OwnRequest, Wish, decide};
+use super::rules::{RunPermit, may_run};
 use crate::base::directives::{Directive, Flags, ServiceRequest, Verb};
 use crate::base::limits::SERVICES_MAX;
-use crate::base::service::{Obstacle, OnStuck, Order, Plan, Record, ServiceReport, State};
+use crate::base::service::{Obstacle, Order, Plan, Record, State};
 use crate::base::{Directives, NodeId, NodeSet, ServiceSet};
 
 /// When a cluster starts, the first node that is up waits this long for the others. It would get all services
@@ -24,21 +27,6 @@ pub(super) struct Planner {
     stranded_since_ms: [Option<u64>; SERVICES_MAX],
     /// Since when each service has run on a node that is not tainted.
     well_since_ms: [Option<u64>; SERVICES_MAX],
-}
-
-/// A request of the coordinator itself, with its service and the node that it names.
-type OwnRequest = (Verb, usize, NodeId);
-
-/// The decision about one service.
-struct Decision {
-    order: Order,
-    request: Option<OwnRequest>,
-}
-
-impl From<Order> for Decision {
-    fn from(order: Order) -> Decision {
-        Decision { order, request: None }
-    }
 }
 
 /// The members that are still booting, as far as this service goes.
@@ -83,13 +71,15 @@ impl Planner {
             // A start now would anticipate the operator's request, which may be to stop the service.
             let waits = waits_for_boots || request.is_some_and(|(_, request)| request.service == spec.id);
             let decision = if waits {
-                Order::Keep.into()
+                Wish::Keep.into()
             } else {
                 decide(service, troubled.contains(service), evicting, &overview, cx)
             };
-            let wanted = decision.order;
-            let may_run = !withdraws(before.orders[service], wanted);
-            orders[service] = if may_run || wanted == Order::Stop { wanted } else { Order::Keep };
+            orders[service] = match decision.wish {
+                Wish::Keep => Order::Keep,
+                Wish::Stop => Order::Stop,
+                Wish::Run(node) => may_run(&overview, service, node).map_or(Order::Keep, RunPermit::order),
+            };
             // The next services see the new owner. They also see one whose order is withdrawn, since it may still
             // begin.
             if matches!(orders[service], Order::Run(_)) {
@@ -186,115 +176,6 @@ impl Planner {
     }
 }
 
-/// `lasting_trouble`: see `has_lasting_trouble`. `evicting`: the node that is about to be reset.
-fn decide(
-    service: usize,
-    lasting_trouble: bool,
-    evicting: NodeSet,
-    overview: &Overview<'_>,
-    cx: &Context<'_>,
-) -> Decision {
-    let (flags, holders, owners) =
-        (overview.directive(service).flags, overview.holders(service), overview.owners(service));
-    let report = |node| overview.report(service, node);
-    if flags.contains(Flags::FROZEN) {
-        return Order::Keep.into();
-    }
-    if !cx.may_amend && is_stopped_locally(service, overview) {
-        return Order::Stop.into();
-    }
-    let Some(holder) = owners.first().or(holders.first()) else { return place(service, evicting, overview).into() };
-    let is_forced = |node: &NodeId| (report(*node).state, report(*node).on_stuck) == (State::Stuck, OnStuck::Reset);
-    if let Some(node) = holders.intersection(cx.resettable).iter().find(is_forced) {
-        return Decision { order: Order::Stop, request: Some((Verb::Reset, service, node)) };
-    }
-    if owners.count() > 1 {
-        return end_conflict(service, holder, overview);
-    }
-    if let Some(order) = instead_of_adoption(service, holder, overview) {
-        return order.into();
-    }
-    let unwanted = flags.contains(Flags::STOPPED) || overview.barred(service, holder).is_some();
-    let ServiceReport { state, was_well, obstacle, tainted, .. } = report(holder);
-    if state == State::Stuck && was_well && obstacle.is_none() && !unwanted && !evicting.contains(holder) {
-        // Rule S3: nobody needs this move. Without the pin the same fail-back would follow at once.
-        return Decision { order: Order::Keep, request: Some((Verb::Pin, service, holder)) };
-    }
-    let has_better_place = cx.may_amend && evicting.is_empty() && has_better_place(service, holder, overview);
-    let should_move = unwanted || lasting_trouble || has_better_place || evicting.contains(holder);
-    // Rule V7: on a tainted node a stop would gain nothing, since no other node could start the service. One that waits
-    // there for a restart which is not allowed is down anyway, and its stop lets the node be evicted.
-    let restart_is_barred = unwanted && state == State::Starting;
-    if flags.contains(Flags::STOPPED) || (should_move && !tainted) || restart_is_barred {
-        Order::Stop.into()
-    } else {
-        stay(service, holder, overview).into()
-    }
-}
-
-/// The order for a service that stays on this node. It lets the node restart the service, if that is allowed.
-fn stay(service: usize, owner: NodeId, overview: &Overview<'_>) -> Order {
-    let is_stopped = overview.directive(service).flags.contains(Flags::STOPPED);
-    // Rule V2: that member may hold these resources under an earlier definition.
-    let has_old_config = |node| overview.report(service, node).obstacle == Some(Obstacle::OldConfig);
-    match is_stopped || overview.barred(service, owner).is_some() || overview.view.members.iter().any(has_old_config) {
-        true => Order::Keep,
-        false => Order::Run(owner),
-    }
-}
-
-/// Has an operator typed a stop that no view has recorded?
-fn is_stopped_locally(service: usize, overview: &Overview<'_>) -> bool {
-    let mut obstacles = overview.view.members.iter().map(|node| overview.report(service, node).obstacle);
-    obstacles.any(|it| it == Some(Obstacle::StoppedHere))
-        || overview.is_requested(Verb::Stop, overview.specs[service].id)
-}
-
-/// Rule V4: several nodes have resources of which there must be one copy. `first` is one of them.
-fn end_conflict(service: usize, first: NodeId, overview: &Overview<'_>) -> Decision {
-    let is_certain = |node: &NodeId| overview.report(service, *node).finding.is_none_or(|it| it.confirmed);
-    if overview.owners(service).iter().filter(is_certain).count() < 2 {
-        // Rule S2: a finding that is not confirmed yet lets the owner restart a daemon, but mount nothing.
-        let last_exclusive = overview.specs[service].those(|resource| resource.exclusive).last();
-        let keeps_its_mounts = |node: &NodeId| {
-            let ServiceReport { state, failure, .. } = overview.report(service, *node);
-            let is_restarting = failure.is_some_and(|failure| Some(failure.resource.into()) > last_exclusive);
-            state == State::Running || (is_restarting && overview.plan.orders[service] == Order::Run(*node))
-        };
-        let started = overview.owners(service).iter().filter(|node| overview.report(service, *node).finding.is_none());
-        let owner = started.filter(keeps_its_mounts).last();
-        owner.map_or(Order::Keep, |owner| stay(service, owner, overview)).into()
-    } else if overview.directive(service).flags.contains(Flags::CONFLICT) {
-        Order::Stop.into()
-    } else {
-        // The view records the conflict first, or the next coordinator would start the service again.
-        Decision { order: Order::Keep, request: Some((Verb::Conflict, service, first)) }
-    }
-}
-
-/// Rule S2: the order if no node has started the service, unless this holder may keep what it has found.
-fn instead_of_adoption(service: usize, holder: NodeId, overview: &Overview<'_>) -> Option<Order> {
-    let report = overview.report(service, holder);
-    let finding = report.finding?;
-    let is_barred = overview.barred(service, holder).is_some();
-    let is_stopped = overview.directive(service).flags.contains(Flags::STOPPED);
-    if report.state != State::Found {
-        Some(Order::Stop)
-    } else if is_stopped || (is_barred && finding.exclusive) {
-        // Somebody has started it by hand, perhaps for a repair.
-        Some(Order::Keep)
-    } else if !report.is_certain() || !overview.unsure(service).is_empty() {
-        Some(Order::Keep)
-    } else if may_start(NodeSet::of(holder), overview.tainted(service)).is_empty() {
-        // Rule V7: the rest of it must not start while writes of another node may still arrive.
-        Some(if finding.exclusive { Order::Keep } else { Order::Stop })
-    } else {
-        // A daemon that began before its mount uses the root disk.
-        let is_misplaced = !finding.exclusive && overview.obstacle(service, holder).is_some();
-        (!finding.in_order || is_misplaced || overview.holders(service).count() > 1).then_some(Order::Stop)
-    }
-}
-
 /// Tracks in `since_ms` since when a condition has held without a break. True once that is `length_ms`.
 fn has_lasted(since_ms: &mut Option<u64>, holds: bool, length_ms: u64, cx: &Context<'_>) -> bool {
     *since_ms = holds.then(|| since_ms.unwrap_or(cx.now_ms));
@@ -311,26 +192,6 @@ fn has_movable_services(node: NodeId, overview: &Overview<'_>) -> bool {
     })
 }
 
-/// Should a service that runs well leave its owner?
-fn has_better_place(service: usize, owner: NodeId, overview: &Overview<'_>) -> bool {
-    let spec = &overview.specs[service];
-    let Directive { moved_to, flags, .. } = overview.directive(service);
-    // Two rivals share a node only after a change of the configuration. The later one moves.
-    let yields = overview.rival(service, owner).is_some_and(|rival| rival < service) && !flags.contains(Flags::PINNED);
-    // The service is not stopped before its start elsewhere can follow at once.
-    let Some(best) = overview.best(service).filter(|_| overview.may_hold(service) == NodeSet::of(owner)) else {
-        return false;
-    };
-    // Otherwise the service would be placed on its owner again, and stop and start for ever.
-    let is_better = overview.weight(service, best) < overview.weight(service, owner);
-    let preferred = is_better && spec.rank(best) < spec.rank(owner) && overview.report(service, best).give_ups == 0;
-    // A start may be a long repair, which the next node would begin anew.
-    let is_starting = overview.report(service, owner).state == State::Starting;
-    // A node forgets its failures when it is reset. If the service failed there again, no second reset would rescue it.
-    let was_rescued = flags.intersects(Flags::RESET_USED | Flags::FAULT_RESET_USED);
-    yields || moved_to.map_or(spec.failback && !was_rescued && preferred && !is_starting, |node| node == best)
-}
-
 /// Rule V3: the reset of a node that cannot stop one of the `troubled` services.
 fn due_stuck_reset(troubled: ServiceSet, overview: &Overview<'_>, cx: &Context<'_>) -> Option<OwnRequest> {
     troubled.iter().filter(|service| !overview.directive(*service).flags.contains(Flags::FROZEN)).find_map(|service| {
@@ -338,18 +199,4 @@ fn due_stuck_reset(troubled: ServiceSet, overview: &Overview<'_>, cx: &Context<'
         let node = cx.resettable.iter().find(|node| is_stuck(*node) && overview.spared(service, *node).is_none())?;
         Some((Verb::Reset, service, node))
     })
-}
-
-/// The order for a service that no member holds. This is the fail-over, and also the first start.
-fn place(service: usize, excluded: NodeSet, overview: &Overview<'_>) -> Order {
-    let stopped = overview.directive(service).flags.contains(Flags::STOPPED);
-    let free = !stopped && overview.unsure(service).is_empty();
-    let candidates = may_start(overview.view.members, overview.tainted(service)).without(excluded);
-    overview.best_among(service, candidates).filter(|_| free).map_or(Order::Keep, Order::Run)
-}
-
-/// Rule V1: does the last order have to be withdrawn first? Its node may begin at any time, until it has answered for
-/// a plan without that order.
-fn withdraws(before: Order, wanted: Order) -> bool {
-    matches!(before, Order::Run(_)) && wanted != before
 }

@@ -235,8 +235,8 @@ impl Checker {
         // of the disks are not.
         const REWOUND: [&str; 7] = ["I4", "DATA", "FRAME", "CLONE", "L1", "busy", "assert"];
         let exempt = self.qdisk_lied && EXEMPT.contains(&checker) || self.went_back && !REWOUND.contains(&checker);
-        // Progress, needless resets, and V5: who answers on an address depends on which peers count as alive.
-        const NOT_SAFETY: [&str; 6] = ["L1", "L2", "busy", "I8", "V3", "V5"];
+        // Progress, needless stops and resets, and V5: who answers on an address depends on which peers count as alive.
+        const NOT_SAFETY: [&str; 7] = ["L1", "L2", "busy", "I8", "MOVE", "V3", "V5"];
         let exempt = exempt || self.only_safety && NOT_SAFETY.contains(&checker);
         if self.violation.is_none() && !exempt {
             self.violation = Some(Violation { checker, at, text });
