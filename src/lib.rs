@@ -11,6 +11,7 @@
 //! | L1 | [`scsi`] | persistent reservations: commands and answers as bytes |
 //! | L1 | [`config`] | the configuration of a cluster |
 //! | L2 | [`cluster`] | the core: decides on membership, votes and fencing, without side effects |
+//! | L2 | [`health`] | the list of all that is wrong |
 //! | L2 | [`heuristics`] | the score of a node's heuristics |
 //! | L3 | `drv` | access to files, sockets, SCSI devices and the kernel |
 //! | L3 | `api` | all that a program may rely on: exit codes, the agent's socket, typed replies |
@@ -35,6 +36,7 @@ pub mod config;
 pub mod disk;
 #[cfg(feature = "agent")]
 pub mod drv;
+pub mod health;
 pub mod heuristics;
 #[cfg(feature = "agent")]
 pub mod resource;

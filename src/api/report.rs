@@ -11,9 +11,6 @@ pub trait Report: DeserializeOwned {
     const COMMAND: &'static str;
 }
 
-/// The grace time of planned work, such as a drain or a clean leave. It covers a reboot.
-pub const PLANNED_MS: u64 = 600_000;
-
 /// The verdict on a cluster. Its number is the value of the gauge, and the exit code of `quorate check`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "lowercase")]

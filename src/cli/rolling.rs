@@ -13,8 +13,8 @@ use super::report::other_nodes;
 use super::term::{Wait, confirm, finish, print_text};
 use crate::api::report::{Service, Services, Status};
 use crate::api::{Client, Exit, Failure};
+use crate::health::Trouble;
 use crate::ui::messages::Count;
-use crate::ui::trouble::Trouble;
 
 const TOOL: &str = "quorate rolling";
 /// The time limit of a question to a node.

@@ -5,10 +5,9 @@ use core::fmt::{self, Arguments, Display, Formatter};
 use super::messages::services::some_nodes;
 use super::messages::{Plain, WithNames};
 use super::snapshot::{DiskInfo, Snapshot};
-use crate::base::{DiskSet, NodeSet};
 use crate::cluster::event::DiskRole;
 use crate::cluster::requests::{GiveUpRefused, NeedsReboot};
-use crate::cluster::status::{DataStatus, Hindrance, NodeStatus};
+use crate::cluster::status::{DataStatus, Hindrance};
 use crate::config::Cluster;
 
 /// The word in JSON.
@@ -38,21 +37,11 @@ pub fn reboot_reason(core: Option<NeedsReboot>, disks: &[DiskInfo]) -> Option<&'
     })
 }
 
-fn nodes(snapshot: &Snapshot<'_>, test: impl Fn(&NodeStatus) -> bool) -> NodeSet {
-    snapshot.status.nodes.iter().filter(|node| test(node)).map(|node| node.id).collect()
-}
-
-/// The disks that some node has begun to withdraw, or that an operator gives up.
-fn going(snapshot: &Snapshot<'_>) -> DiskSet {
-    let alive = snapshot.status.nodes.iter().filter(|node| node.alive);
-    alive.fold(snapshot.status.withdrawing, |all, node| all.union(node.disks.give_up))
-}
-
 /// Tells for each disk that comes or goes a clause that follows its name.
 pub fn notes(snapshot: &Snapshot<'_>, emit: &mut dyn FnMut(&DataStatus, Arguments<'_>) -> fmt::Result) -> fmt::Result {
     snapshot.status.disks.iter().try_for_each(|disk| {
         let index = usize::from(disk.index);
-        let users = nodes(snapshot, |node| node.member && node.alive && !node.disks.withdrawn.contains(index));
+        let users = snapshot.status.users_of(index);
         let own = snapshot.agent.disks.get(index).and_then(|info| info.user);
         let own = fmt::from_fn(|f| {
             match own.filter(|_| users.contains(snapshot.status.node) || disk.role == DiskRole::Dropped) {
@@ -62,13 +51,13 @@ pub fn notes(snapshot: &Snapshot<'_>, emit: &mut dyn FnMut(&DataStatus, Argument
         });
         match disk.role {
             DiskRole::Pending => emit(disk, format_args!("is not in use yet: {}", Pending(snapshot, disk))),
-            DiskRole::Active if going(snapshot).contains(index) && !users.is_empty() => {
+            DiskRole::Active if snapshot.status.waits_for_its_users(index) => {
                 emit(disk, format_args!("is to go, and waits for its users on {}{own}", some_nodes(snapshot, users)))
             }
             DiskRole::Dropped if snapshot.agent.cluster.device(index).is_some() => {
                 emit(disk, format_args!("was given up. Remove it from [[data]], and unmap it at its target{own}"))
             }
-            DiskRole::Removed if nodes(snapshot, |node| !node.member).is_empty() => {
+            DiskRole::Removed if snapshot.status.nodes_with(|node| !node.member).is_empty() => {
                 emit(disk, format_args!("was removed, and the nodes take their keys from it"))
             }
             DiskRole::Removed => emit(
@@ -89,8 +78,8 @@ impl Display for Pending<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let Pending(snapshot, disk) = *self;
         let device = snapshot.data_device(disk.index.into());
-        let unready = nodes(snapshot, |node| node.member && !node.disks.ready);
-        let evicted = nodes(snapshot, |node| !node.member && node.unsettled).first();
+        let unready = snapshot.status.nodes_with(|node| node.member && !node.disks.ready);
+        let evicted = snapshot.status.nodes_with(|node| !node.member && node.unsettled).first();
         match (disk.hindrance, disk.refused, evicted) {
             (Some(Hindrance::ForeignKey(key)), ..) => write!(
                 f,

@@ -2,13 +2,13 @@
 
 use super::messages::services::needs_repair;
 use super::snapshot::AgentEvent;
-use crate::api::report::Health;
 use crate::base::NodeId;
 use crate::base::directives::{Amendment, Verb};
 use crate::base::service::State;
 use crate::cluster::requests::DepartureReason;
 use crate::cluster::trace::{ServiceEvent, Trace};
 use crate::config::hook::Kind;
+use crate::health::Troubles;
 use crate::heuristics::Note;
 
 /// The level of an event.
@@ -28,7 +28,7 @@ impl Level {
         match (kind_of(what), what) {
             (Some((Kind::Alarm, _)), _) => Level::Alarm,
             (Some((Kind::Inquorate | Kind::CannotFence | Kind::QdiskDown | Kind::ScoreLow, _)), _) => Level::Warning,
-            (_, AgentEvent::Health(troubles)) if troubles.health() != Health::Ok => Level::Warning,
+            (_, AgentEvent::Health(troubles)) if *troubles != Troubles::NONE => Level::Warning,
             (_, AgentEvent::Fenced(gone)) if gone.reason != DepartureReason::Left => Level::Warning,
             (_, AgentEvent::Heuristics(Note::Down { .. } | Note::Hung { .. })) => Level::Warning,
             (_, AgentEvent::MountRefused(..) | AgentEvent::Plock(_)) => Level::Warning,

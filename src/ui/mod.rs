@@ -1,7 +1,6 @@
 //! L4: the user interface: what an agent shows, and what it can be asked. A console and the socket ask for the same
 //! topics and get the same text.
 
-mod alarms;
 pub mod answer;
 pub mod console;
 pub mod date;
@@ -23,7 +22,6 @@ pub mod request;
 pub(crate) mod services;
 pub mod snapshot;
 pub(crate) mod topic;
-pub mod trouble;
 pub mod usage;
 pub mod wrap;
 

@@ -4,7 +4,6 @@ use core::fmt::{self, Display, Formatter};
 
 use super::date::WallClock;
 use super::request::{NodeName, Request, ServiceName, Word};
-use super::trouble::{Subjects, Troubles};
 use crate::base::directives::ServiceRequest;
 use crate::base::limits::{OUTPUT_LINE_BYTES_MAX, PATH_BYTES_MAX, RESOURCE_LINE_BYTES_MAX};
 use crate::base::lockspace::{LockspaceError, LockspaceName};
@@ -14,12 +13,12 @@ use crate::cluster::leaving;
 use crate::cluster::plocks::report::{Notice, Report};
 use crate::cluster::requests::{Departure, DepartureReason};
 use crate::cluster::services::{Overview, ServiceRefused};
-use crate::cluster::status::{DataStatus, DiskRole, NodeStatus, Stage, Status};
+use crate::cluster::status::{NodeStatus, Stage, Status};
 use crate::cluster::trace::Trace;
 use crate::config::defaults::MAX_PAUSE_MS;
 use crate::config::{Cluster, Mount};
-use crate::disk::NodeFlags;
 use crate::drv::mount::Fault;
+use crate::health::{Subjects, Troubles};
 use crate::heuristics::{Note, Tracker};
 use crate::scsi::paths::PathCount;
 
@@ -432,20 +431,6 @@ impl<'a> Snapshot<'a> {
         self.agent.cluster.device(disk).or_else(former).unwrap_or("?")
     }
 
-    /// The other members that may hold up this node's file systems, because a disk has stalled for them but not here.
-    pub fn blockers(&self) -> NodeSet {
-        if !self.status.flags.contains(NodeFlags::HAS_LOCKSPACES) || self.active_disks().any(|disk| !disk.usable) {
-            return NodeSet::EMPTY;
-        }
-        let members = self.status.nodes.iter().filter(|node| node.member && node.alive);
-        members.filter(|node| node.disks.is_blocking).map(|node| node.id).collect()
-    }
-
-    /// The data disks that may be used.
-    pub fn active_disks(&self) -> impl Iterator<Item = &'a DataStatus> + use<'a> {
-        self.status.disks.iter().filter(|disk| disk.role == DiskRole::Active)
-    }
-
     /// Device of the quorum disk.
     pub fn qdisk_device(&self) -> &'a str {
         self.agent.cluster.qdisk.as_ref().map_or("-", |qdisk| qdisk.device.as_str())
@@ -478,6 +463,12 @@ impl<'a> Snapshot<'a> {
     pub fn mounts(&self) -> impl Iterator<Item = (&'a Mount, &'a MountInfo)> + use<'a> {
         let configured = self.agent.cluster.mounts.iter().zip(self.agent.mounts);
         configured.chain(self.agent.fstab.iter().map(|listed| (&listed.mount, &listed.info)))
+    }
+
+    /// The file systems that should be mounted and are not, each with its index as a subject of the health.
+    pub fn missing_mounts(&self) -> impl Iterator<Item = (usize, &'a Mount)> + use<'a> {
+        let due = self.mounts().enumerate().filter(|(_, (_, info))| info.state.is_due());
+        due.map(|(position, (mount, _))| (position % u64::BITS as usize, mount))
     }
 
     /// Whether the gate has opened, and the boot marker says so.

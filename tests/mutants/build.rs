@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 /// The modules that make up the core.
-const MODULES: [&str; 6] = ["base", "cluster", "config", "disk", "scsi", "wire"];
+const MODULES: [&str; 7] = ["base", "cluster", "config", "disk", "health", "scsi", "wire"];
 
 #[derive(Default)]
 struct Mutant {

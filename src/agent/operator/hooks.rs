@@ -13,7 +13,6 @@ use heapless::{Deque, String};
 
 use super::logger::Truncated;
 use crate::agent::worker::Worker;
-use crate::api::report::Health;
 use crate::base::directives::Amendment;
 use crate::base::limits::{COMMAND_BYTES_MAX, HOOK_QUEUE_MAX, HOOK_TEXT_BYTES_MAX, NAME_BYTES_MAX, NODES_MAX};
 use crate::base::service::State;
@@ -24,12 +23,12 @@ use crate::cluster::trace::{ServiceEvent, Trace};
 use crate::config::hook::{Kind, Kinds};
 use crate::config::{Cluster, Hook};
 use crate::drv::os::{clock, program};
+use crate::health::{Severity, Subjects};
 use crate::heuristics::{Outcome, Output};
 use crate::ui::health::Verdict;
 use crate::ui::level::kind_of;
 use crate::ui::messages::WithNames;
 use crate::ui::render::sentence;
-use crate::ui::trouble::Subjects;
 use crate::ui::{AgentEvent, Snapshot};
 
 /// Text passed to a hook program: the event description, or two digits and a space for each member.
@@ -53,7 +52,7 @@ struct Notification {
     /// Time of the event, seconds since 1970.
     clock_s: u64,
     /// The health at that time.
-    health: Health,
+    health: Severity,
     /// Description of the event.
     text: Text,
 }
@@ -76,7 +75,7 @@ impl Notification {
             view,
             members: snapshot.members(),
             clock_s: snapshot.agent.clock.unix_ms(snapshot.agent.now_ms).unwrap_or(0) / 1000,
-            health: snapshot.agent.lasting.troubles().health(),
+            health: snapshot.agent.lasting.troubles().severity(),
             text: Text::new(),
         };
         if let Some(service) = service {
@@ -264,7 +263,8 @@ impl Hooks {
             if now_ms >= hook.retry_ms && hook.told.replace(lasting) != Some(lasting) {
                 let verdict = Verdict(snapshot);
                 // Pending reasons would make a recovery read like a fault.
-                let text: &dyn fmt::Display = if lasting == Subjects::NONE { &Health::Ok.as_str() } else { &verdict };
+                let text: &dyn fmt::Display =
+                    if lasting == Subjects::NONE { &Severity::Notice.verdict() } else { &verdict };
                 hook.push(Notification::new(snapshot, Kind::Health, self.me, None, format_args!("{text}")));
             }
         }
@@ -423,7 +423,7 @@ fn start(index: usize, hook: &Hook, cluster: &Cluster, me: NodeId) -> io::Result
         let environment = [
             ("QUORATE_EVENT", notification.kind.as_str()),
             ("QUORATE_TEXT", &notification.text),
-            ("QUORATE_HEALTH", notification.health.as_str()),
+            ("QUORATE_HEALTH", notification.health.verdict()),
             ("QUORATE_NODE", &notification.name),
             ("QUORATE_NODE_ID", &id),
             ("QUORATE_SERVICE", &notification.service),

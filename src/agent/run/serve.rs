@@ -123,7 +123,7 @@ impl Agent {
         if events_due || gate_line_due || health_due {
             with_snapshot(&mut |snapshot| {
                 if health_due {
-                    onsets.update(snapshot);
+                    onsets.update(&crate::ui::health::facts(snapshot), now_ms);
                     lasting.set(onsets.lasting());
                     news = Some(News::of(snapshot));
                 }

@@ -5,8 +5,9 @@ use std::process::ExitCode;
 
 use argh::{ArgsInfo, FromArgs};
 
-use crate::api::report::{Health, PLANNED_MS, Status};
+use crate::api::report::{Health, Status};
 use crate::api::{Client, Exit, absence, socket};
+use crate::health::PLANNED_MS;
 
 /// The exit code of a plug-in that cannot tell.
 pub const UNKNOWN: u8 = 3;

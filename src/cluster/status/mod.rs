@@ -75,6 +75,42 @@ pub struct Status {
     pub self_fence: Option<SelfFence>,
 }
 
+impl Status {
+    /// The configured nodes that pass the test.
+    pub fn nodes_with(&self, test: impl Fn(&NodeStatus) -> bool) -> NodeSet {
+        self.nodes.iter().filter(|node| test(node)).map(|node| node.id).collect()
+    }
+
+    /// The data disk with this index.
+    pub fn disk(&self, index: usize) -> Option<&DataStatus> {
+        self.disks.iter().find(|disk| usize::from(disk.index) == index)
+    }
+
+    /// The data disks that may be used.
+    pub fn active_disks(&self) -> impl Iterator<Item = &DataStatus> {
+        self.disks.iter().filter(|disk| disk.role == DiskRole::Active)
+    }
+
+    /// The other members that may hold up this node's file systems, because a disk has stalled for them but not here.
+    pub fn blockers(&self) -> NodeSet {
+        if !self.flags.contains(NodeFlags::HAS_LOCKSPACES) || self.active_disks().any(|disk| !disk.usable) {
+            return NodeSet::EMPTY;
+        }
+        self.nodes_with(|node| node.member && node.alive && node.disks.is_blocking)
+    }
+
+    /// The members that have not withdrawn this data disk from their machines.
+    pub fn users_of(&self, disk: usize) -> NodeSet {
+        self.nodes_with(|node| node.member && node.alive && !node.disks.withdrawn.contains(disk))
+    }
+
+    /// Is this data disk being removed or given up, and still in use?
+    pub fn waits_for_its_users(&self, disk: usize) -> bool {
+        let is_given_up = self.nodes.iter().any(|node| node.alive && node.disks.give_up.contains(disk));
+        (is_given_up || self.withdrawing.contains(disk)) && !self.users_of(disk).is_empty()
+    }
+}
+
 /// The stages of a node, from start to end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Stage {

@@ -2,7 +2,7 @@
 
 use super::Status;
 use crate::base::directives::{Directive, Flags};
-use crate::base::service::{Obstacle, OnStuck, Order, ServiceReport, State};
+use crate::base::service::{Failure, Obstacle, OnStuck, Order, ServiceReport, State};
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::requests::RequestRefused;
 use crate::cluster::services::{Overview, StuckNotReset, TaintedNotReset};
@@ -137,6 +137,11 @@ impl<'a> ServiceStatus<'a> {
     /// The members that have a stray copy of it.
     pub fn strays(&self) -> NodeSet {
         self.nodes_with(|report| report.is_stray())
+    }
+
+    /// The members on which it, or a disk below it, has failed recently.
+    pub fn failed_on(&self) -> NodeSet {
+        self.nodes_with(|report| report.tainted || report.failure.is_some_and(Failure::is_fault))
     }
 
     /// The holders that cannot stop it.

@@ -16,7 +16,7 @@ pub struct SilentDisk(pub u8);
 impl Display for WithNames<'_, SilentDisk> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let WithNames(snapshot, SilentDisk(index)) = *self;
-        let disk = snapshot.active_disks().find(|disk| disk.index == index);
+        let disk = snapshot.status.active_disks().find(|disk| disk.index == index);
         write!(f, "{}, ", WithNames(snapshot, Disk(index)))?;
         if disk.is_some_and(|disk| disk.error == Some(PrError::NO_ROOM_TO_REGISTER)) {
             return f.write_str(

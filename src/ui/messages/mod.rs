@@ -2,6 +2,7 @@
 
 mod disks;
 mod events;
+pub(super) mod health;
 pub(crate) mod mounts;
 pub(crate) mod plocks;
 pub(crate) mod services;

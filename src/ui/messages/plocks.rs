@@ -3,8 +3,10 @@
 use core::fmt::{self, Display, Formatter};
 
 use super::super::snapshot::Snapshot;
-use crate::base::KERNEL_USER;
+use super::WithNames;
+use crate::base::{KERNEL_USER, NodeId, PlockUsage};
 use crate::cluster::plocks::report::{Limit, Notice};
+use crate::config::Locks;
 
 /// A request that has waited this long for the coordinator is not just waiting for a repeated frame.
 const STALLED_MS: u64 = 2_000;
@@ -15,6 +17,50 @@ pub fn is_stalled(snapshot: &Snapshot<'_>) -> bool {
     let waits = report.oldest_request_ms.is_some_and(|since_ms| snapshot.agent.now_ms >= since_ms + STALLED_MS);
     let is_faulty = report.fault.is_some() && !snapshot.agent.lockspaces.is_empty();
     waits || is_faulty || report.has_overflowed || !report.missing_reports.is_empty()
+}
+
+/// POSIX locks are near a limit at this part of it. A single node may be refused from three quarters of the pool on.
+const NEAR_PERCENT: u64 = 70;
+
+/// A limit of POSIX locks that is nearly reached.
+#[derive(Clone, Copy)]
+pub enum Shortage {
+    Pool,
+    User(NodeId, PlockUsage),
+    Owner(NodeId, PlockUsage),
+}
+
+/// The first such limit.
+pub fn shortage(snapshot: &Snapshot<'_>) -> Option<Shortage> {
+    let report = snapshot.agent.plocks;
+    let is_near = |entries: u64, max: u32| 100 * entries >= NEAR_PERCENT * u64::from(max);
+    if is_near(report.entries(), report.limits.max) {
+        return Some(Shortage::Pool);
+    }
+    report.usages.iter().find_map(|&(node, usage)| {
+        if is_near(usage.user.entries.into(), report.limits.max_per_user) {
+            return Some(Shortage::User(node, usage));
+        }
+        is_near(usage.owner.entries.into(), report.limits.max_per_owner).then_some(Shortage::Owner(node, usage))
+    })
+}
+
+impl Display for WithNames<'_, Shortage> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let report = self.0.agent.plocks;
+        let Locks { max, max_per_user, max_per_owner, .. } = report.limits;
+        match self.1 {
+            Shortage::Pool => write!(f, "POSIX locks use {} of {max} entries", report.entries()),
+            Shortage::User(node, PlockUsage { user, .. }) => {
+                let node = WithNames(self.0, node);
+                write!(f, "{} on {node} has {} of {max_per_user} POSIX locks", User(user.user), user.entries)
+            }
+            Shortage::Owner(node, PlockUsage { owner, .. }) => {
+                let node = WithNames(self.0, node);
+                write!(f, "process {} on {node} has {} of {max_per_owner} POSIX locks", owner.pid, owner.entries)
+            }
+        }
+    }
 }
 
 /// `user 1000`, or the words for the kernel's own requests.

@@ -7,10 +7,10 @@ use super::super::health;
 use super::super::messages::waiting_kind;
 use super::super::services::row::{Condition, Row, rows};
 use super::super::snapshot::Snapshot;
-use super::super::trouble::Trouble;
 use crate::base::directives::Flags;
 use crate::base::{Durations, Phase};
 use crate::cluster::status::{DataStatus, NodeStatus, Waiting};
+use crate::health::{Severity, Trouble};
 use crate::heuristics::State;
 
 /// A sample's value.
@@ -170,7 +170,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
     }
     for (name, help, value) in DISKS {
         head(out, name, help)?;
-        for disk in snapshot.active_disks() {
+        for disk in snapshot.status.active_disks() {
             let Some(value) = value(disk) else { continue };
             writeln!(out, "quorate_{name}{{device=\"{}\"}} {value}", Label(snapshot.data_device(disk.index.into())))?;
         }
@@ -201,12 +201,12 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
 }
 
 fn health(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
-    let counted = health::counted(snapshot);
-    one(out, "health", "0 if ok, 1 if degraded, 2 if critical.", number(counted.health() as u8))?;
+    let counted = health::counted(snapshot).troubles();
+    one(out, "health", "0 if ok, 1 if degraded, 2 if critical.", number(counted.severity() as u8))?;
     head(out, "health_reason", "1 while a reason of this kind counts for the health.")?;
-    Trouble::ALL.iter().try_for_each(|trouble| {
+    Trouble::ALL.iter().filter(|trouble| trouble.severity() != Severity::Notice).try_for_each(|trouble| {
         let (reason, health, value) =
-            (trouble.as_str(), trouble.health().as_str(), u8::from(counted.contains(*trouble)));
+            (trouble.as_str(), trouble.severity().verdict(), u8::from(counted.contains(*trouble)));
         writeln!(out, "quorate_health_reason{{reason=\"{reason}\",health=\"{health}\"}} {value}")
     })
 }

@@ -3,18 +3,15 @@
 
 use core::fmt::{self, Write};
 
-use super::super::alarms::alarms;
 use super::super::disk_changes::reboot_reason;
-use super::super::health;
+use super::super::health::{self, alarms, warnings};
 use super::super::json::Json;
 use super::super::messages::{Age, Now, WithNames, phase, qdisk_trouble, stage, waiting_kind};
 use super::super::snapshot::{Leaving, Snapshot};
 use super::super::wrap::Wrap;
 use super::{stats, summary};
 use crate::base::NodeSet;
-use crate::cluster::status::{DataStatus, Waiting};
-use crate::config::Demand;
-use crate::config::check::EXAMPLE_KEY;
+use crate::cluster::status::Waiting;
 use crate::disk::NodeFlags;
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
@@ -31,7 +28,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     {
         unreachable(snapshot, out)?;
     }
-    alarms(snapshot, &mut |_, alarm| writeln!(out, "ALARM: {alarm}"))?;
+    alarms(snapshot, &mut |alarm| writeln!(out, "ALARM: {alarm}"))?;
     if let Some(trouble) = qdisk_trouble(snapshot) {
         writeln!(out, "Quorum disk: {trouble}; see `qdisk`")?;
     }
@@ -46,7 +43,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     super::services::status_line(snapshot, out)?;
     super::fences::status_line(snapshot, out)?;
     details(snapshot, out)?;
-    warnings(snapshot, |warning| writeln!(out, "Warning: {warning}"))?;
+    warnings(snapshot, &mut |warning| writeln!(out, "Warning: {warning}"))?;
     writeln!(out, "Time now: {}; the agent has run for {}", Now(snapshot), Age(agent.uptime_ms))
 }
 
@@ -86,10 +83,10 @@ fn details(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
 
 /// The method of a fence, once the targets are known.
 fn fencing_line(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    if snapshot.active_disks().any(|disk| disk.abort.is_none()) {
+    if snapshot.status.active_disks().any(|disk| disk.abort.is_none()) {
         return Ok(());
     }
-    match snapshot.active_disks().map(|disk| disk.queued_writes_ms).max() {
+    match snapshot.status.active_disks().map(|disk| disk.queued_writes_ms).max() {
         None => Ok(()),
         Some(0) => writeln!(out, "Fencing: by reservations; the target is trusted to abort queued writes"),
         Some(ms) => writeln!(out, "Fencing: by reservations, with a wait of {} for queued writes", Age(ms.into())),
@@ -136,73 +133,26 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
         json.text("kind", waiting_kind(&status.waiting_for))?;
         json.text("text", WithNames(snapshot, status.waiting_for))
     })?;
-    json.list("alarms", |list| alarms(snapshot, &mut |_, alarm| list.text("", alarm)))?;
+    json.list("alarms", |list| alarms(snapshot, &mut |alarm| list.text("", alarm)))?;
     json.maybe_text("qdisk_trouble", qdisk_trouble(snapshot))?;
     json.maybe_text("leaving", agent.leaving)?;
     json.maybe_text("needs_reboot", reboot_reason(status.needs_reboot, agent.disks))?;
     json.maybe_text("self_fence", status.self_fence.map(|why| WithNames(snapshot, why)))?;
-    json.list("warnings", |list| warnings(snapshot, |warning| list.text("", warning)))?;
+    json.list("warnings", |list| warnings(snapshot, &mut |warning| list.text("", warning)))?;
     json.flag("emulated", agent.emulated)?;
     stats::json(snapshot, json)
 }
 
 fn health_json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
-    json.text("state", health::counted(snapshot).health().as_str())?;
+    json.text("state", health::counted(snapshot).troubles().severity().verdict())?;
     json.list("reasons", |list| {
         health::reasons(snapshot, &mut |reason, clause| {
             list.object("", |json| {
                 json.text("kind", reason.trouble.as_str())?;
-                json.text("health", reason.trouble.health().as_str())?;
-                json.flag("pending", !snapshot.agent.lasting.has(reason))?;
+                json.text("health", reason.trouble.severity().verdict())?;
+                json.flag("pending", !reason.counts(&snapshot.agent.lasting))?;
                 json.text("text", clause)
             })
         })
     })
-}
-
-/// The limits of this cluster's fencing, given its configuration and its disks, and a hook that fails.
-fn warnings(snapshot: &Snapshot<'_>, mut emit: impl FnMut(fmt::Arguments<'_>) -> fmt::Result) -> fmt::Result {
-    let fencing = snapshot.agent.cluster.fencing;
-    if snapshot.agent.emulated {
-        emit(format_args!("disks and reservations are emulated: nothing is actually fenced"))?;
-    } else if !snapshot.agent.has_watchdog {
-        emit(format_args!(
-            "the agent has no watchdog: if it hangs or is killed, this machine is fenced but not reset, and its \
-             daemons keep running. The log of its start says why"
-        ))?;
-    }
-    if let Some(number) = snapshot.agent.failed_hook {
-        emit(format_args!("hook[{number}] has failed, so you may have missed a page. The agent's log says why"))?;
-    }
-    let cluster = snapshot.agent.cluster;
-    if cluster.key == EXAMPLE_KEY {
-        emit(format_args!(
-            "this cluster's key is the public example key: anybody can fence any node with it. Change it now: \
-             docs/reference/configuration.md, \"A new key\""
-        ))?;
-    }
-    if cluster.previous_key == Some(EXAMPLE_KEY) {
-        emit(format_args!(
-            "the public example key is still accepted as `previous_key`. Remove it with another `config apply`"
-        ))?;
-    }
-    if let Some(device) = alike(snapshot, |disk| fencing.persist == Demand::Preferred && disk.persist == Some(false)) {
-        emit(format_args!(
-            "{device} forgets registrations when it loses power: an evicted node that has not rebooted can then \
-             write until the disk is reserved again"
-        ))?;
-    }
-    Ok(())
-}
-
-/// The name of the first active disk that passes the test, with the number of the others that do.
-fn alike(snapshot: &Snapshot<'_>, test: impl Fn(&DataStatus) -> bool) -> Option<impl fmt::Display> {
-    let mut disks = snapshot.active_disks().filter(|disk| test(disk));
-    let (first, others) = (disks.next()?, disks.count());
-    let device = snapshot.data_device(first.index.into());
-    let name = move |f: &mut fmt::Formatter<'_>| match others {
-        0 => f.write_str(device),
-        _ => write!(f, "{device}, like {others} more,"),
-    };
-    Some(fmt::from_fn(name))
 }

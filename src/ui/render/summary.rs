@@ -125,8 +125,10 @@ fn storage(snapshot: &Snapshot<'_>) -> &'static str {
         None => "must not be used on this node yet",
         Some(_) if !status.quorate => "blocked; without quorum, new mounts and locks wait",
         Some(_) if status.stage != Stage::Active => "in use, but new mounts wait until the new view is active",
-        Some(_) if snapshot.active_disks().any(|disk| !disk.usable) => "in use, but a data disk does not work",
-        Some(_) if !snapshot.blockers().is_empty() => "in use, but locks may wait for a node without its storage",
+        Some(_) if snapshot.status.active_disks().any(|disk| !disk.usable) => "in use, but a data disk does not work",
+        Some(_) if !snapshot.status.blockers().is_empty() => {
+            "in use, but locks may wait for a node without its storage"
+        }
         Some(_) => "may be used",
     }
 }

@@ -43,7 +43,7 @@ pub fn with_snapshot<T>(
         cluster,
         version,
         installed: None,
-        lasting: quorate::ui::trouble::Subjects::ALL,
+        lasting: quorate::health::Subjects::ALL,
         now_ms,
         clock: Default::default(),
         uptime_ms,

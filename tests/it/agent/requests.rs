@@ -179,7 +179,7 @@ fn the_example_key_raises_an_alarm_and_can_only_be_replaced() {
     let agents = lab.start_all();
     assert!(agents[0].log.contains("ALARM: this cluster accepts the public example key"), "{}", agents[0].log);
     let status = || unwrapped(&lab.quorate(1, &["status"]).1);
-    assert!(status().contains("Warning: this cluster's key is the public example key"), "{}", status());
+    assert!(status().contains("ALARM: this cluster's key is the public example key"), "{}", status());
     let mut apply = |key, previous_key| {
         next.version += 1;
         (next.key, next.previous_key) = (key, previous_key);

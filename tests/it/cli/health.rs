@@ -10,7 +10,8 @@ use quorate::cluster::status::Stage;
 use quorate::config::hook::{Kind, Kinds};
 use quorate::config::{Address, Hook};
 use quorate::disk::NodeFlags;
-use quorate::ui::health::{Onsets, Verdict};
+use quorate::health::Onsets;
+use quorate::ui::health::{Verdict, facts};
 use quorate::ui::{AgentInfo, Snapshot, answer};
 
 use super::service_texts::{CRASHED, Edit, MISSING, REFUSED, World};
@@ -23,7 +24,7 @@ fn look(world: &World, onsets: &mut Onsets, now_ms: u64) -> String {
     world.with_snapshot(|snapshot| {
         let failures = &[NodeFailure::of_reset(node(4), Incarnation(7), 0, Text::of(b""))];
         let agent = AgentInfo { now_ms, failures, ..*snapshot.agent };
-        onsets.update(&Snapshot { agent: &agent, ..*snapshot });
+        onsets.update(&facts(&Snapshot { agent: &agent, ..*snapshot }), now_ms);
         let agent = AgentInfo { lasting: onsets.lasting(), ..agent };
         Verdict(&Snapshot { agent: &agent, ..*snapshot }).to_string()
     })

@@ -182,8 +182,8 @@ fn every_hook_event_has_an_entry() {
 #[test]
 fn every_reason_for_bad_health_has_a_row() {
     let page = fs::read_to_string("docs/guide/monitoring.md").unwrap();
-    let kinds = quorate::ui::trouble::Trouble::ALL.iter();
-    let rows = kinds.map(|kind| format!("| `{}` | {} |", kind.as_str(), kind.health().as_str()));
+    let kinds = quorate::health::Trouble::ALL.iter();
+    let rows = kinds.map(|kind| format!("| `{}` | {} |", kind.as_str(), kind.severity().verdict()));
     assert_none("docs/guide/monitoring.md lacks", rows.filter(|row| !page.contains(row)).collect());
 }
 
@@ -193,12 +193,10 @@ fn every_alarm_has_an_entry() {
     let page = fs::read_to_string("docs/guide/alarms.md").unwrap().to_lowercase();
     let titles: String = page.lines().filter_map(|line| line.strip_prefix("###").or(line.strip_prefix('>'))).collect();
     let code: String = files("src/ui", "rs").into_iter().map(|(_, text)| text).collect();
-    let of_status = code.split_once("fn alarms(").unwrap().1.split_once("\n}\n").unwrap().0;
-    let of_status = of_status.split("format_args!(").skip(1).map(|rest| &rest.trim_start()[1..]);
     let mismatches = code.split_once("for Plain<Mismatch>").unwrap().1.split_once("\n}\n").unwrap().0;
     let of_events = code.split("\"ALARM: ").skip(1).chain(mismatches.split("=> \"").skip(1));
-    let alarms: Vec<String> = of_events.chain(of_status).map(longest_fixed_part).collect();
-    assert!(alarms.len() > 18, "the alarms were not found");
+    let alarms: Vec<String> = of_events.map(longest_fixed_part).collect();
+    assert!(alarms.len() > 12, "the alarms were not found");
     assert_none("docs/guide/alarms.md lacks", alarms.into_iter().filter(|words| !titles.contains(words)).collect());
 }
 

@@ -6,24 +6,28 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Each module with the modules that it may name. `lib.rs` and `main.rs` may name all.
-const ARROWS: [(&str, &[&str]); 13] = [
+const ARROWS: [(&str, &[&str]); 14] = [
     ("base", &[]),
     ("wire", &["base", "disk"]),
     ("disk", &["base", "config"]),
     ("scsi", &["base"]),
     ("config", &["base"]),
     ("cluster", &["base", "wire", "disk", "scsi", "config"]),
+    ("health", &["base", "disk", "config", "cluster"]),
     ("heuristics", &["base", "config"]),
     ("drv", &["base", "disk", "scsi", "heuristics"]),
     ("api", &[]),
-    ("ui", &["api", "base", "disk", "scsi", "config", "cluster", "heuristics", "drv"]),
+    ("ui", &["api", "base", "disk", "scsi", "config", "cluster", "health", "heuristics", "drv"]),
     ("resource", &["base", "config", "drv"]),
-    ("cli", &["api", "base", "disk", "scsi", "config", "cluster", "drv", "ui", "resource"]),
-    ("agent", &["api", "base", "wire", "disk", "scsi", "config", "cluster", "heuristics", "drv", "ui", "resource"]),
+    ("cli", &["api", "base", "disk", "scsi", "config", "cluster", "health", "drv", "ui", "resource"]),
+    (
+        "agent",
+        &["api", "base", "wire", "disk", "scsi", "config", "cluster", "health", "heuristics", "drv", "ui", "resource"],
+    ),
 ];
 
 /// The library without the feature `agent`.
-const CORE: [&str; 7] = ["base", "wire", "disk", "scsi", "config", "cluster", "heuristics"];
+const CORE: [&str; 8] = ["base", "wire", "disk", "scsi", "config", "cluster", "health", "heuristics"];
 
 /// Compiled only with the feature `agent`, because it needs a heap.
 const NEEDS_STD: &str = "config/schema";

@@ -354,7 +354,7 @@ pub fn with_plocks<T>(
         cluster,
         version: "0.1.0",
         installed: None,
-        lasting: quorate::ui::trouble::Subjects::ALL,
+        lasting: quorate::health::Subjects::ALL,
         now_ms: 95_250,
         clock: quorate::ui::date::WallClock { boot_unix_ms: Some(1_795_361_350_000), offset_s: 0 },
         uptime_ms: 93_784_000,

@@ -17,7 +17,7 @@ pub const SUBJECTS: &[Subject] = &[
     Subject {
         name: "core",
         paths: "src/base/ src/cluster/ src/config/ src/disk/ src/scsi/ src/wire/ tests/sim/ tests/mutants/ \
-                tests/model/",
+                tests/model/ src/health/",
         tests: "sim:: explore mutants policy model",
     },
     Subject {
@@ -63,7 +63,7 @@ pub const SUBJECTS: &[Subject] = &[
     Subject {
         name: "health",
         paths: "src/api/ src/ui/ src/agent/operator/ src/cli/control/ tests/system/src/accidents/ \
-                tests/system/src/vm/health",
+                tests/system/src/vm/health src/health/",
         tests: "containers::health vm::health",
     },
     Subject {

@@ -2,11 +2,28 @@
 
 use core::fmt::{self, Display, Formatter};
 
-use crate::api::report::Health;
 use crate::base::NodeSet;
 
+/// How grave a reason is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// A lasting property of this cluster, which an operator should know. The health stays `ok`.
+    Notice = 0,
+    /// Everything runs, but something has failed, or the next fault could not be survived.
+    Degraded = 1,
+    /// A service or the storage is not available, or data is at risk.
+    Critical = 2,
+}
+
+impl Severity {
+    /// The word for a health whose gravest reason is this grave.
+    pub const fn verdict(self) -> &'static str {
+        ["ok", "degraded", "critical"][self as usize]
+    }
+}
+
 macro_rules! troubles {
-    ($($variant:ident, $name:literal, $health:ident, $meaning:literal;)*) => {
+    ($($variant:ident, $name:literal, $severity:ident, $meaning:literal;)*) => {
         /// A kind of reason.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Trouble {
@@ -22,9 +39,9 @@ macro_rules! troubles {
                 [$($name),*][self as usize]
             }
 
-            /// The verdict that it leads to.
-            pub const fn health(self) -> Health {
-                [$(Health::$health),*][self as usize]
+            /// How grave it is.
+            pub const fn severity(self) -> Severity {
+                [$(Severity::$severity),*][self as usize]
             }
 
             /// A clause for people.
@@ -51,6 +68,7 @@ troubles! {
     NodeOffline, "node-offline", Degraded, "a node is offline";
     PeerDisk, "peer-disk", Degraded, "a data disk does not work";
     QuorumDisk, "quorum-disk", Degraded, "the quorum disk is not usable";
+    LostSlot, "lost-slot", Degraded, "a slot on the quorum disk is damaged";
     Score, "score", Degraded, "the heuristics fail";
     Network, "network", Degraded, "the clients' network fails";
     HeartbeatPath, "heartbeat-path", Degraded, "one of two heartbeat networks fails";
@@ -58,7 +76,10 @@ troubles! {
     DiskChange, "disk-change", Degraded, "a change of the data disks is not finished";
     Locks, "locks", Degraded, "POSIX locks are near a limit";
     Standby, "standby", Degraded, "a standby could not take over";
-    ServiceFault, "service-fault", Degraded, "a service needs attention";
+    ServiceFault, "service-fault", Degraded, "a service has failed recently";
+    StrayCopy, "stray-copy", Degraded, "a service has a stray copy";
+    OldCopy, "old-copy", Degraded, "a service of an earlier configuration does not stop";
+    Stranded, "stranded", Degraded, "a disk fault holds a service on a node that cannot run it";
     FileSystemErrors, "file-system-errors", Degraded, "a file system is marked as having errors";
     NoPanic, "no-panic", Degraded, "a GFS2 is mounted without errors=panic";
     Frozen, "frozen", Degraded, "a service is frozen";
@@ -69,12 +90,18 @@ troubles! {
     Selinux, "selinux", Degraded, "SELinux may hinder the agent";
     Bug, "bug", Degraded, "the agent has met a bug";
     RebootDue, "reboot-due", Degraded, "another version is installed";
+    HookFailed, "hook-failed", Notice, "a hook has failed";
+    Emulated, "emulated", Notice, "the disks are emulated";
+    NoWatchdog, "no-watchdog", Notice, "the agent has no watchdog";
+    ForgetsKeys, "forgets-keys", Notice, "a target forgets its registrations at a loss of power";
 }
+
+const _: () = assert!(Trouble::ALL.len() <= u64::BITS as usize, "`Troubles` has a bit for each kind");
 
 impl Trouble {
     /// A reason of this kind that counts after this time, and is about no particular thing.
     pub const fn after(self, grace_ms: u64) -> Reason {
-        Reason { trouble: self, grace_ms, subjects: 1 }
+        Reason { trouble: self, grace_ms, subjects: 1, service: None }
     }
 }
 
@@ -87,10 +114,12 @@ pub struct Reason {
     pub grace_ms: u64,
     /// A bit for the index of each.
     subjects: u64,
+    /// The position of the service that it concerns.
+    pub service: Option<usize>,
 }
 
 impl Reason {
-    /// The same about the service or the disk with this index, which is below 64.
+    /// The same about the thing with this index, which is below 64.
     #[must_use]
     pub const fn of(self, index: usize) -> Reason {
         Reason { subjects: 1 << index, ..self }
@@ -100,6 +129,27 @@ impl Reason {
     #[must_use]
     pub const fn of_nodes(self, nodes: NodeSet) -> Reason {
         Reason { subjects: nodes.0, ..self }
+    }
+
+    /// A reason of this kind about the service at this position.
+    #[must_use]
+    pub const fn of_service(self, index: usize) -> Reason {
+        Reason { service: Some(index), ..self.of(index) }
+    }
+
+    /// Does it count for the verdict? `lasting`: see `Onsets::lasting`.
+    pub fn counts(self, lasting: &Subjects) -> bool {
+        self.trouble.severity() != Severity::Notice && lasting.has(self)
+    }
+
+    /// The subjects, if they are nodes.
+    pub const fn nodes(self) -> NodeSet {
+        NodeSet(self.subjects)
+    }
+
+    /// The index of the first subject.
+    pub const fn index(self) -> usize {
+        self.subjects.trailing_zeros() as usize
     }
 
     /// The index of each subject, with a reason about it alone.
@@ -142,13 +192,6 @@ impl Troubles {
     /// The empty set.
     pub const NONE: Troubles = Troubles(0);
 
-    /// Adds a kind. Returns whether it is new.
-    pub fn insert(&mut self, trouble: Trouble) -> bool {
-        let is_new = !self.contains(trouble);
-        self.0 |= 1 << trouble as u32;
-        is_new
-    }
-
     /// Is the kind in the set?
     pub const fn contains(self, trouble: Trouble) -> bool {
         self.0 & 1 << trouble as u32 != 0
@@ -159,16 +202,16 @@ impl Troubles {
         Trouble::ALL.iter().copied().filter(move |trouble| self.contains(*trouble))
     }
 
-    /// The gravest verdict of these kinds.
-    pub fn health(self) -> Health {
-        self.iter().map(Trouble::health).max().unwrap_or(Health::Ok)
+    /// The severity of the gravest of these kinds.
+    pub fn severity(self) -> Severity {
+        self.iter().map(Trouble::severity).max().unwrap_or(Severity::Notice)
     }
 }
 
 /// `ok`, or the verdict with the kinds: `critical (data-disk, service-down)`.
 impl Display for Troubles {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        f.write_str(self.health().as_str())?;
+        f.write_str(self.severity().verdict())?;
         for (position, trouble) in self.iter().enumerate() {
             write!(f, "{}{}", if position == 0 { " (" } else { ", " }, trouble.as_str())?;
         }

@@ -1,0 +1,202 @@
+//! The sentences of the health: a clause for each reason, and advice for those that no other line of `status` explains.
+
+use core::fmt::{self, Arguments, Formatter};
+
+use super::mounts::Unfenced;
+use super::plocks::shortage;
+use super::services::some_nodes;
+use super::{Age, Count, Disk, LostSlots, RemoveKey, WithNames};
+use crate::base::{NodeId, NodeSet};
+use crate::cluster::status::DiskRole;
+use crate::config::check::EXAMPLE_KEY;
+use crate::health::{Reason, Trouble};
+use crate::ui::services::notes;
+use crate::ui::services::row::{Row, rows};
+use crate::ui::snapshot::Snapshot;
+
+type Emit<'a> = &'a mut dyn FnMut(Arguments<'_>) -> fmt::Result;
+
+/// Writes a reason with the names of its subjects.
+pub fn clause(snapshot: &Snapshot<'_>, reason: Reason, f: &mut Formatter<'_>) -> fmt::Result {
+    if let Some(row) = reason.service.and_then(|index| rows(snapshot).nth(index)) {
+        return service_clause(&row, reason, f);
+    }
+    let Snapshot { status, agent, .. } = *snapshot;
+    let meaning = reason.trouble.meaning();
+    let nodes = some_nodes(snapshot, reason.nodes());
+    let disk = WithNames(snapshot, Disk(reason.index() as u8));
+    match reason.trouble {
+        Trouble::NodeOffline if reason.nodes() == NodeSet::of(status.node) => {
+            f.write_str("this node has left the cluster")
+        }
+        Trouble::NodeOffline if reason.nodes().count() == 1 => write!(f, "{nodes} is offline"),
+        Trouble::NodeOffline => write!(f, "{nodes} are offline"),
+        Trouble::PeerDisk | Trouble::QuorumDisk | Trouble::OldCopy => write!(f, "{meaning} on {nodes}"),
+        Trouble::HeartbeatPath | Trouble::Network | Trouble::Score => write!(f, "{meaning} on {nodes}"),
+        Trouble::DataDisk => write!(f, "{disk} does not work"),
+        Trouble::DiskChange => match status.disk(reason.index()).map(|disk| disk.role) {
+            Some(DiskRole::Pending) => write!(f, "{disk} is not in use yet"),
+            Some(DiskRole::Dropped) => write!(f, "{disk} was given up"),
+            _ => write!(f, "{disk} cannot go yet"),
+        },
+        Trouble::Mount if let Some((_, mount)) = snapshot.missing_mounts().find(|it| it.0 == reason.index()) => {
+            write!(f, "{} is not mounted", mount.directory)
+        }
+        Trouble::Lockspace if let Some(lockspace) = agent.lockspaces.iter().find(|it| it.waits.is_some()) => {
+            write!(f, "lockspace {} grants no locks", lockspace.name)
+        }
+        Trouble::Locks if let Some(shortage) = shortage(snapshot) => write!(f, "{}", WithNames(snapshot, shortage)),
+        Trouble::Blocked if let Some(first) = reason.nodes().first().map(|node| snapshot.name(node)) => {
+            write!(f, "stalled storage on {nodes} blocks the file systems ")?;
+            if status.is_witness {
+                return write!(f, "(`quorate fence {first}` ends the wait)");
+            }
+            write!(f, "(check the storage before `quorate fence {first}`)")
+        }
+        Trouble::RebootDue if let Some(installed) = agent.installed => {
+            write!(f, "this node runs quorate {} until it is restarted; {installed} is installed", agent.version)
+        }
+        _ => f.write_str(meaning),
+    }
+}
+
+fn service_clause(row: &Row<'_>, reason: Reason, f: &mut Formatter<'_>) -> fmt::Result {
+    let name = row.name();
+    let nodes = some_nodes(row.snapshot, reason.nodes());
+    match reason.trouble {
+        Trouble::ServiceDown => write!(f, "service {name} is not running ({})", row.condition().as_str()),
+        Trouble::ServiceFault => {
+            write!(f, "service {name} has failed recently on {}", some_nodes(row.snapshot, row.failed_on()))
+        }
+        Trouble::FileSystemErrors => write!(f, "a file system of service {name} is marked as having errors"),
+        Trouble::Frozen => write!(f, "service {name} is frozen"),
+        Trouble::Standby => write!(f, "service {name} cannot fail over to {nodes}"),
+        Trouble::StrayCopy => write!(f, "service {name} has a stray copy on {nodes}"),
+        Trouble::Stranded => {
+            write!(f, "after a disk fault, service {name} can neither run on {nodes} nor leave it without a reset")
+        }
+        trouble => f.write_str(trouble.meaning()),
+    }
+}
+
+/// Tells what a reason means and what to do, unless another line of `status` does that.
+pub fn advise(snapshot: &Snapshot<'_>, reason: Reason, emit: Emit<'_>) -> fmt::Result {
+    let Snapshot { status, agent, .. } = *snapshot;
+    let nodes = some_nodes(snapshot, reason.nodes());
+    let disk = reason.index() as u8;
+    match reason.trouble {
+        Trouble::Blocked if let Some(first) = reason.nodes().first() => {
+            let way_out = fmt::from_fn(|f| end_of_blocking(snapshot, first, f));
+            emit(format_args!("the storage has stalled on {nodes}, which may hold locks. {way_out}"))
+        }
+        Trouble::ReturnedKey => emit(format_args!(
+            "the key of a fenced node has come back, so {nodes} may have written to the data disks. Find out whether \
+             the target has restarted, and check the file systems. Then run `quorate dismiss` on {}",
+            some_nodes(snapshot, status.nodes_with(|node| !node.returned_keys.is_empty()))
+        )),
+        Trouble::Bug => emit(format_args!(
+            "the agent could not finish a decision ({}). This is a bug that may delay a fence, but puts no data at \
+             risk. Please report it with `events`, then `quorate dismiss`",
+            Count(status.alarms.unfinished_steps as usize, "time")
+        )),
+        Trouble::NoPanic if let Some(directory) = agent.without_panic => emit(format_args!(
+            "{directory} is mounted without errors=panic. A failed write on this node can damage the file system. \
+             Unmount it, and mount it again without the options errors=withdraw and debug"
+        )),
+        Trouble::Selinux => emit(format_args!(
+            "SELinux runs the agent as kernel_t, which may forbid it to start or stop anything. Run `quorate setup`, \
+             which lets systemd start the agent, and reboot this node"
+        )),
+        Trouble::OldCopy => notes::outdated(snapshot, true, &mut |note| emit(format_args!("service {note}"))),
+        Trouble::StrayCopy | Trouble::Stranded => {
+            emit(format_args!("{}. See `services`", fmt::from_fn(|f| clause(snapshot, reason, f))))
+        }
+        Trouble::Mismatch => {
+            agent.mismatches.iter().try_for_each(|it| emit(format_args!("{}", WithNames(snapshot, *it))))
+        }
+        Trouble::KeptOut => kept_out(snapshot, emit),
+        Trouble::Paths if let Some(info) = agent.disks.get(reason.index()) => emit(format_args!(
+            "{} has paths that are not in use: {} of {}. `dmesg | grep 'quorate.*path'` names them",
+            WithNames(snapshot, Disk(disk)),
+            info.paths.known - info.paths.in_use,
+            info.paths.known
+        )),
+        Trouble::Unfenced => {
+            let mut all = agent.lockspaces.iter().filter_map(|it| Some(Unfenced(it.name, it.unfenced?)));
+            all.try_for_each(|unfenced| emit(format_args!("{unfenced}")))
+        }
+        Trouble::LostSlot => emit(format_args!("the quorum disk's votes do not count: {}", LostSlots(snapshot))),
+        Trouble::ForeignKey => foreign_key(snapshot, disk, "may", emit),
+        Trouble::FenceBlocked => foreign_key(snapshot, disk, "will", emit),
+        Trouble::ExampleKey if agent.cluster.key == EXAMPLE_KEY => emit(format_args!(
+            "this cluster's key is the public example key: anybody can fence any node with it. Change it now: \
+             docs/reference/configuration.md, \"A new key\""
+        )),
+        Trouble::ExampleKey => emit(format_args!(
+            "the public example key is still accepted as `previous_key`. Remove it with another `config apply`"
+        )),
+        Trouble::HookFailed => emit(format_args!(
+            "hook[{}] has failed, so you may have missed a page. The agent's log says why",
+            reason.index() + 1
+        )),
+        Trouble::Emulated => emit(format_args!("disks and reservations are emulated: nothing is actually fenced")),
+        Trouble::NoWatchdog => emit(format_args!(
+            "the agent has no watchdog: if it hangs or is killed, this machine is fenced but not reset, and its \
+             daemons keep running. The log of its start says why"
+        )),
+        Trouble::ForgetsKeys => forgets_keys(snapshot, emit),
+        _ => Ok(()),
+    }
+}
+
+fn kept_out(snapshot: &Snapshot<'_>, emit: Emit<'_>) -> fmt::Result {
+    snapshot.status.nodes.iter().filter(|node| node.kept_out_ms > 0).try_for_each(|node| {
+        emit(format_args!(
+            "{0} failed repeatedly and is kept out. It joins after {1} s more of uninterrupted heartbeats, or by \
+             `quorate admit {0}` on the coordinator",
+            snapshot.short_name(node.id).as_str(),
+            node.kept_out_ms.div_ceil(1000)
+        ))
+    })
+}
+
+/// `verb`: whether the others will have to wait, or may.
+fn foreign_key(snapshot: &Snapshot<'_>, disk: u8, verb: &str, emit: Emit<'_>) -> fmt::Result {
+    let Some(key) = snapshot.status.disk(disk.into()).and_then(|disk| disk.foreign_key) else { return Ok(()) };
+    emit(format_args!(
+        "{} has the key {key} of another cluster. If a node fails now, the others {verb} have to wait until this key \
+         is gone. {}",
+        WithNames(snapshot, Disk(disk)),
+        WithNames(snapshot, RemoveKey { disk, key })
+    ))
+}
+
+fn forgets_keys(snapshot: &Snapshot<'_>, emit: Emit<'_>) -> fmt::Result {
+    let mut disks = snapshot.status.active_disks().filter(|disk| disk.persist == Some(false));
+    let Some(first) = disks.next() else { return Ok(()) };
+    let others = disks.count();
+    emit(format_args!(
+        "{}{} forgets registrations when it loses power: an evicted node that has not rebooted can then write until \
+         the disk is reserved again",
+        snapshot.data_device(first.index.into()),
+        fmt::from_fn(|f| if others == 0 { Ok(()) } else { write!(f, ", like {others} more,") })
+    ))
+}
+
+/// Explains how to end the wait for a member that has lost its storage.
+fn end_of_blocking(snapshot: &Snapshot<'_>, node: NodeId, f: &mut Formatter<'_>) -> fmt::Result {
+    let (status, name) = (snapshot.status, snapshot.name(node));
+    let may_fence = status.nodes.iter().any(|it| it.id == node && it.fence_refused.is_none());
+    if !may_fence {
+        return write!(f, "{name} cannot be fenced now. Repair its storage connection");
+    }
+    if status.is_witness {
+        let limit = Age(snapshot.agent.cluster.timing.max_blocking_ms().into());
+        return write!(f, "{name} is fenced after {limit} without its storage, or at once by `quorate fence {name}`");
+    }
+    write!(
+        f,
+        "This node cannot show that the storage takes writes, so it fences nobody. Check the storage. If only the \
+         connection of {name} has failed, run `quorate fence {name}`"
+    )
+}
