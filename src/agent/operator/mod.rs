@@ -1,8 +1,218 @@
-//! Everything that people and their programs see of the agent: consoles, the socket, the logs, and hooks.
+//! Everything that people and their programs see of the agent: consoles, the socket, the logs, and hooks. It only reads
+//! the core and the machine, and hands each accepted request to the main loop as a `Command`.
 
+pub(crate) mod command;
 pub(crate) mod consoles;
 pub mod event_log;
 pub mod hooks;
 pub(crate) mod logger;
 pub(crate) mod login;
 pub(crate) mod server;
+pub(crate) mod source;
+
+use std::fmt::{self, Write};
+use std::task::Context;
+
+use rustix::event::PollFd;
+
+use self::command::{Command, resolve};
+use self::consoles::Consoles;
+use self::hooks::Hooks;
+use self::server::Server;
+use self::source::{Notes, Source, VERSION};
+use super::config::reconfigure::Configs;
+use super::config::refusal::because;
+use super::host::system::Host;
+use crate::api::State;
+use crate::base::Version;
+use crate::cluster::Settings;
+use crate::cluster::leaving::Leaving;
+use crate::health::{Onsets, Subjects, Troubles};
+use crate::ui::level::Level;
+use crate::ui::messages::gate_line;
+use crate::ui::query::{Query, SocketQuery};
+use crate::ui::render::sentence;
+use crate::ui::request::Request;
+use crate::ui::{AgentInfo, Snapshot, answer, health, reply};
+
+/// Delay before output is retried on a console that did not accept all of it.
+const CONSOLE_RETRY_MS: u64 = 20;
+/// Interval between log lines that say why the gate is closed.
+const GATE_LINE_MS: u64 = 5_000;
+
+/// The consoles, the socket and the hooks of an agent.
+pub(crate) struct Operator {
+    consoles: Consoles,
+    /// A console has not accepted all of its output.
+    console_pending: bool,
+    server: Server,
+    pub hooks: Hooks,
+    onsets: Box<Onsets>,
+    notes: Notes,
+    /// Number of the first entry in the event log that has not been reported yet.
+    events_reported: u64,
+    /// When to next log why the gate is closed.
+    gate_line_ms: u64,
+}
+
+/// The work that operators have for the main loop after one turn. Their answers are sent already.
+#[derive(Default)]
+pub(crate) struct Orders {
+    /// A request as it was typed, and as it is carried out.
+    pub command: Option<(Request, Command)>,
+    /// A configuration that has passed all checks.
+    pub config: Option<Settings>,
+}
+
+impl Operator {
+    pub fn new(consoles: Consoles, server: Server, hooks: Hooks, now_ms: u64) -> Operator {
+        Operator {
+            consoles,
+            console_pending: false,
+            server,
+            hooks,
+            onsets: Box::new(Onsets::NONE),
+            notes: Notes { installed: None, lasting: Subjects::NONE, failed_hook: None, request_pending: false },
+            events_reported: 0,
+            gate_line_ms: now_ms + GATE_LINE_MS,
+        }
+    }
+
+    /// Has the event log entries that `report` has not seen? `next_number`: that of its next entry.
+    pub fn is_behind(&self, next_number: u64) -> bool {
+        self.events_reported != next_number
+    }
+
+    /// Takes a look at the health, and lets the caller see the snapshot too. Returns the kinds of reasons that count,
+    /// if they have changed.
+    pub fn look(&mut self, source: &Source<'_>, also: &mut dyn FnMut(&Snapshot<'_>)) -> Option<Troubles> {
+        let mut news = None;
+        source.with_snapshot(self.notes, &mut |snapshot| {
+            also(snapshot);
+            let facts = health::facts(snapshot);
+            self.onsets.update(&facts, source.now_ms);
+            let lasting = self.onsets.lasting();
+            self.notes.lasting = lasting;
+            // A node that leaves no longer sees the faults, which is not their end.
+            if !facts.host.has_left {
+                self.hooks.on_health(&Snapshot { agent: &AgentInfo { lasting, ..*snapshot.agent }, ..*snapshot });
+                news = (lasting.troubles() != snapshot.agent.lasting.troubles()).then_some(lasting.troubles());
+            }
+            if source.now_ms >= self.gate_line_ms {
+                self.gate_line_ms = source.now_ms + GATE_LINE_MS;
+                gate_line(snapshot).into_iter().for_each(|line| log::info!("{line}"));
+            }
+        });
+        news
+    }
+
+    /// Passes new events to the logs and the hooks, and writes to the consoles.
+    pub fn report(&mut self, source: &Source<'_>, host: Host) {
+        if self.is_behind(source.event_log.ring().next_number()) {
+            source.with_snapshot(self.notes, &mut |snapshot| {
+                for entry in snapshot.traces.since(self.events_reported) {
+                    logger::event(Level::of(&entry.what), sentence(snapshot, entry));
+                    self.hooks.on_event(snapshot, entry);
+                }
+                self.events_reported = snapshot.traces.next_number();
+            });
+        }
+        // The programs of hooks are on the real root.
+        if !self.hooks.are_idle() && !host.is_in_initramfs() {
+            self.hooks.turn();
+        }
+        self.notes.failed_hook = self.hooks.failed();
+        self.consoles.put_lines();
+        self.console_pending = self.consoles.flush();
+    }
+
+    /// Answers consoles and clients.
+    pub fn serve(&mut self, source: &Source<'_>, configs: &mut Configs, host: &mut Host) -> Orders {
+        let mut desk = Desk { source, configs, host, notes: &mut self.notes, orders: Orders::default() };
+        self.consoles.serve(source.now_ms, &mut |console, query| {
+            desk.answer(Some(&query), &mut |snapshot| console.answer(&query, snapshot));
+        });
+        self.server.serve(source.now_ms, &mut |line, out| desk.answer_client(line, out));
+        desk.orders
+    }
+
+    /// When a console or a client needs the next turn.
+    pub fn deadline_ms(&self, now_ms: u64) -> u64 {
+        let retry_ms = self.console_pending.then_some(now_ms + CONSOLE_RETRY_MS);
+        [retry_ms, self.consoles.deadline_ms(), self.server.deadline_ms()]
+            .into_iter()
+            .flatten()
+            .fold(u64::MAX, u64::min)
+    }
+
+    /// The conditions of poll(2) under which `serve` has work.
+    pub fn descriptors(&self) -> impl Iterator<Item = PollFd<'_>> {
+        self.consoles.descriptors().chain(self.server.descriptors())
+    }
+
+    /// Has a thread of a hook or of a console a result? If not, it wakes the task when it has.
+    pub fn poll(&self, cx: &mut Context<'_>) -> bool {
+        self.hooks.poll(cx) | self.consoles.poll(cx)
+    }
+}
+
+/// The answers of one turn.
+struct Desk<'a> {
+    source: &'a Source<'a>,
+    configs: &'a mut Configs,
+    host: &'a mut Host,
+    notes: &'a mut Notes,
+    orders: Orders,
+}
+
+impl Desk<'_> {
+    /// Lets `write` answer from a snapshot, and takes the query's request if that snapshot accepts it.
+    fn answer(&mut self, query: Option<&Query>, write: &mut dyn FnMut(&Snapshot<'_>)) {
+        let notes = Notes { request_pending: self.orders.command.is_some(), ..*self.notes };
+        self.source.with_snapshot(notes, &mut |snapshot| {
+            if let Some(&Query::Do(request)) = query
+                && let Some(command) = resolve(request, snapshot)
+            {
+                self.orders.command = Some((request, command));
+            }
+            write(snapshot);
+        });
+    }
+
+    fn answer_client(&mut self, line: &str, out: &mut dyn Write) -> fmt::Result {
+        let Source { now_ms, node, cluster, leaving, .. } = *self.source;
+        let done = match SocketQuery::parse(line) {
+            SocketQuery::ConfigPut(offset, hex) => self.configs.put(now_ms, offset, hex),
+            SocketQuery::ConfigApply(_) if leaving == Leaving::Gone => Err(because("this node has left the cluster")),
+            SocketQuery::ConfigApply(is_off) => {
+                self.configs.apply(node, cluster, is_off).map(|settings| self.orders.config = Some(settings))
+            }
+            SocketQuery::Installed(version) => {
+                self.notes.installed = Some(Version::written(version));
+                let due = format_args!(
+                    "the agent runs version {VERSION} until it is restarted; see `quorate rolling --help`"
+                );
+                let state = if version == VERSION { State::Done } else { State::Waiting };
+                return reply::plain(out, |text| reply::outcome(state, due, text));
+            }
+            SocketQuery::SystemUp => {
+                *self.host = Host::Up;
+                Ok(())
+            }
+            SocketQuery::SystemDown => {
+                let (stopped, stop_ms) = (node.services_are_stopped(), node.services_stop_ms());
+                return reply::plain(out, |text| self.host.down(now_ms, stopped, stop_ms, text));
+            }
+            query => {
+                let typed = if let SocketQuery::Typed(query) = &query { Some(query) } else { None };
+                let mut written = Ok(());
+                self.answer(typed, &mut |snapshot| written = answer::answer(line, snapshot, out));
+                return written;
+            }
+        };
+        reply::plain(out, |text| match done {
+            Ok(()) => Ok(State::Done),
+            Err(why) => reply::outcome(State::Failed, why, text),
+        })
+    }
+}

@@ -28,10 +28,13 @@ use super::net::gossip::Gossip;
 use super::net::mismatches::Mismatches;
 use super::net::peers::Peers;
 use super::net::uplink::UplinkTests;
+use super::operator::Operator;
+use super::operator::command::Shutdown;
 use super::operator::consoles::Consoles;
 use super::operator::event_log::EventLog;
 use super::operator::hooks::Hooks;
 use super::operator::server::Server;
+use super::operator::source::VERSION;
 use super::probes::Probes;
 use super::services::Resources;
 use super::storage::data_disks::DataDisks;
@@ -53,21 +56,11 @@ use crate::drv::dlm::OpenError;
 use crate::drv::dlm::plock::Device;
 use crate::drv::net::udp::DATAGRAMS_PER_TURN;
 use crate::drv::os::{clock, process, program, reset, zone};
-use crate::health::Onsets;
 use crate::heuristics::Note;
 use crate::scsi::PrError;
-use crate::ui::request::Request;
 use crate::ui::{AgentEvent, Pace};
 use crate::wire::{Message, Opened};
 
-/// The version of this binary.
-const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// Delay before output is retried on a console that did not accept all of it.
-const CONSOLE_RETRY_MS: u64 = 20;
-/// Interval between log lines that say why the gate is closed.
-const GATE_LINE_MS: u64 = 5_000;
-/// Interval between looks at the health.
-const HEALTH_MS: u64 = 1_000;
 /// Interval between checks for exited children.
 const REAP_MS: u64 = 1_000;
 
@@ -115,13 +108,10 @@ pub struct Agent {
     /// The state of the operating system last reported to the core.
     system: System,
     event_log: Box<EventLog>,
-    hooks: Hooks,
+    operator: Operator,
     gossip: Box<Gossip>,
-    onsets: Box<Onsets>,
     /// When to next look at the health, and to gossip.
-    health_ms: u64,
-    /// The version that a command has said to be installed.
-    installed: Option<Version>,
+    look_ms: u64,
     /// The file that tells commands that this node has left.
     left_file: PathBuf,
     cluster: Box<Cluster>,
@@ -131,36 +121,27 @@ pub struct Agent {
     config_file: ConfigFile,
     /// Directory of the emulated disks, if emulated.
     emulate: Option<String>,
-    consoles: Consoles,
-    server: Option<Server>,
     leaving: Leaving,
     /// The mismatches that have been logged.
     mismatches: Mismatches,
     /// The request to restart or switch off the machine once the node has left.
-    shutdown: Option<Request>,
+    shutdown: Option<Shutdown>,
     /// The end of the pause that this node has announced.
     pause_until_ms: Option<u64>,
     /// The kernel's counters of writes were saved before this node said that it writes no more.
     has_counted_writes: bool,
     /// When the node left the cluster.
     ended_ms: Option<u64>,
-    /// An operator request is in progress; the status does not reflect it yet.
-    request_pending: bool,
     emulated: bool,
     started_ms: u64,
     /// CPU time that this process had used when the agent started. PID 1 loads kernel modules before that.
     started_cpu_ms: u64,
     pace: Pace,
-    /// Number of the first entry in the event log that has not been reported yet.
-    events_reported: u64,
-    /// When to next log why the gate is closed.
-    gate_line_ms: u64,
     /// When to next check for exited children.
     reap_ms: u64,
     sleeper: Arc<Sleeper>,
     /// No datagrams are read before this time.
     read_after_ms: u64,
-    console_pending: bool,
 }
 
 impl Agent {
@@ -237,11 +218,9 @@ impl Agent {
             host: Host::new(emulated, early::is_daemon()),
             system: System::Booting,
             event_log: Box::new(EventLog::new()),
-            hooks,
+            operator: Operator::new(consoles, server, hooks, now_ms),
             gossip,
-            onsets: Box::new(Onsets::NONE),
-            health_ms: now_ms,
-            installed: None,
+            look_ms: now_ms,
             left_file,
             cluster,
             data_names,
@@ -249,25 +228,19 @@ impl Agent {
             config_area,
             config_file: ConfigFile::start()?,
             emulate,
-            consoles,
-            server: Some(server),
             leaving: Leaving::No,
             mismatches: Mismatches::new(),
             shutdown: None,
             pause_until_ms: None,
             has_counted_writes: false,
             ended_ms: None,
-            request_pending: false,
             emulated,
             started_ms: now_ms,
             started_cpu_ms: process::cpu_ms(),
             pace: Pace::default(),
-            events_reported: 0,
-            gate_line_ms: now_ms + GATE_LINE_MS,
             reap_ms: now_ms,
             sleeper: Sleeper::new()?,
             read_after_ms: now_ms,
-            console_pending: false,
         };
         if [Some(agent.cluster.key), agent.cluster.previous_key].contains(&Some(EXAMPLE_KEY)) {
             agent.event_log.note_example_key(now_ms);
@@ -335,7 +308,7 @@ impl Agent {
         if self.may_exit(now_ms) {
             // `quorate leave` returns when the agent's socket is gone, and an exit may close that one first.
             self.machine.peers.close();
-            reset::shut_down(self.shutdown == Some(Request::Poweroff));
+            reset::shut_down(self.shutdown == Some(Shutdown::Poweroff));
         }
     }
 
@@ -345,15 +318,7 @@ impl Agent {
         if self.leaving != Leaving::Gone {
             wake_ms = wake_ms.min(self.node.deadline_ms());
         }
-        if self.console_pending {
-            wake_ms = wake_ms.min(now_ms + CONSOLE_RETRY_MS);
-        }
-        if let Some(console_ms) = self.consoles.deadline_ms() {
-            wake_ms = wake_ms.min(console_ms);
-        }
-        if let Some(client_ms) = self.server.as_ref().and_then(Server::deadline_ms) {
-            wake_ms = wake_ms.min(client_ms);
-        }
+        wake_ms = wake_ms.min(self.operator.deadline_ms(now_ms));
         if self.read_after_ms > now_ms {
             wake_ms = wake_ms.min(self.read_after_ms);
         }
@@ -369,8 +334,7 @@ impl Agent {
     fn descriptors(&self, now_ms: u64) -> impl Iterator<Item = PollFd<'_>> {
         let sockets = if now_ms < self.read_after_ms { &[] } else { self.machine.peers.sockets() };
         let frames = sockets.iter().map(|socket| PollFd::new(socket, PollFlags::IN));
-        let clients = self.server.iter().flat_map(Server::descriptors);
-        frames.chain(self.resources.descriptors()).chain(self.consoles.descriptors()).chain(clients)
+        frames.chain(self.resources.descriptors()).chain(self.operator.descriptors())
     }
 
     /// Has a thread something for the loop? If not, they wake it when they have. Only work that the next turn can take
@@ -389,8 +353,7 @@ impl Agent {
         }
         ready |= self.machine.disks.poll(cx);
         ready |= self.probes.poll(cx) | self.uplink.poll(cx);
-        ready |= self.hooks.poll(cx);
-        ready |= self.consoles.poll(cx);
+        ready |= self.operator.poll(cx);
         ready
     }
 
@@ -444,7 +407,7 @@ impl Agent {
         if self.probes.tracker().wants_reset() {
             let score = score.sum;
             self.event_log.note(now_ms, Note::Resets { score });
-            self.serve(now_ms);
+            self.report(now_ms);
             let min = self.cluster.qdisk.as_ref().map_or(0, |qdisk| qdisk.min_score);
             self.machine.self_fence(format_args!(
                 "the heuristics score is {score}, min_score is {min}, and reboot_on_low_score is set"

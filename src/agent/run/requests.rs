@@ -3,14 +3,12 @@
 use super::Agent;
 use crate::agent::config::refusal::{Refusal, because};
 use crate::agent::machine::Machine;
+use crate::agent::operator::command::Command;
 use crate::agent::workload::gate;
-use crate::base::directives::ServiceRequest;
-use crate::base::{NodeId, ServiceId};
 use crate::cluster::event::Event;
 use crate::cluster::leaving::{End, Leaving, Next};
 use crate::drv::os::{process, reset};
-use crate::ui::disk_changes::{find_disk, reboot_reason};
-use crate::ui::request::{Request, ServiceCommand};
+use crate::ui::disk_changes::reboot_reason;
 
 /// How long the process waits for hooks after the node has left.
 const HOOKS_MS_MAX: u64 = 10_000;
@@ -21,7 +19,7 @@ impl Agent {
     /// True if the node has left and the process may exit.
     pub(super) fn may_exit(&self, now_ms: u64) -> bool {
         self.ended_ms.is_some_and(|ended_ms| {
-            now_ms >= ended_ms + HOOKS_MS_MAX || (self.hooks.are_idle() && now_ms >= ended_ms + ANSWER_MS)
+            now_ms >= ended_ms + HOOKS_MS_MAX || (self.operator.hooks.are_idle() && now_ms >= ended_ms + ANSWER_MS)
         })
     }
 
@@ -116,46 +114,35 @@ impl Agent {
         }
     }
 
-    /// Executes a confirmed operator request. It is logged first, and reported to the client in its answer.
-    pub(super) fn carry_out(&mut self, now_ms: u64, request: Request, node: Option<NodeId>) {
-        self.event_log.note_request(now_ms, request);
-        self.request_pending = true;
-        self.serve(now_ms);
-        self.request_pending = false;
-        match request {
-            Request::ConfirmOff(_) | Request::ReplaceSlot(_) => {
-                node.into_iter().for_each(|node| self.step(Event::ConfirmOff(node)));
-            }
-            Request::Service(ServiceCommand { verb, service, force, .. }) => {
-                let service = service.map_or(ServiceId::NONE, |name| ServiceId::of(name.as_str()));
-                self.step(Event::ServiceRequest(ServiceRequest { verb, service, node, force }));
-            }
-            Request::Admit(_) => node.into_iter().for_each(|node| self.step(Event::Admit(node))),
-            Request::GiveUp(name) => {
-                find_disk(&self.cluster, name.as_str()).into_iter().for_each(|disk| self.step(Event::GiveUp(disk)));
-            }
-            Request::Dismiss => self.step(Event::Dismiss),
-            Request::ExpectPause(seconds) => {
-                self.pause_until_ms = Some(now_ms + u64::from(seconds) * 1000);
+    /// Executes a command that was accepted, answered and logged.
+    pub(super) fn carry_out(&mut self, now_ms: u64, command: Command) {
+        match command {
+            Command::Fence(node) => self.step(Event::Fence(node)),
+            Command::ConfirmOff(node) => self.step(Event::ConfirmOff(node)),
+            Command::GiveUp(disk) => self.step(Event::GiveUp(disk)),
+            Command::Admit(node) => self.step(Event::Admit(node)),
+            Command::Dismiss => self.step(Event::Dismiss),
+            Command::Service(request) => self.step(Event::ServiceRequest(request)),
+            Command::ExpectPause { ms } => {
+                self.pause_until_ms = Some(now_ms + u64::from(ms));
                 self.fit_watchdog(now_ms);
-                self.step(Event::ExpectPause(seconds * 1000));
+                self.step(Event::ExpectPause(ms));
             }
-            Request::Fence(_) => node.into_iter().for_each(|node| self.step(Event::Fence(node))),
-            Request::Leave | Request::LeaveNow => self.begin_leaving(now_ms, request == Request::Leave),
-            Request::Reboot | Request::Poweroff => {
-                self.shutdown = Some(request);
+            Command::Leave | Command::LeaveNow => self.begin_leaving(now_ms, command == Command::Leave),
+            Command::ShutDown(shutdown) => {
+                self.shutdown = Some(shutdown);
                 match self.leaving {
                     Leaving::No => self.begin_leaving(now_ms, self.node.may_leave().is_ok()),
                     Leaving::Gone => self.ended_ms = Some(now_ms),
                     Leaving::Closing { .. } | Leaving::Asking { .. } => {}
                 }
             }
-            Request::Apply(command) => {
+            Command::Apply(command) => {
                 if !self.config_file.read(command) {
                     log::error!("{command} ignored: another file is still being read");
                 }
             }
-            Request::Reset => self.machine.self_fence(format_args!("requested by an operator")),
+            Command::Reset => self.machine.self_fence(format_args!("requested by an operator")),
         }
     }
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::ops::{Deref, DerefMut};
 
 use super::*;
+use crate::agent::operator::command::Command;
 use crate::config::build::Loopback;
 
 /// Node 1 of two, whose peer never starts.
@@ -66,13 +67,13 @@ fn work_that_is_due_does_not_keep_the_loop_from_sleeping() {
 fn a_node_does_not_leave_while_its_kernel_has_a_lockspace() {
     let mut agent = Lone::start("leave");
     agent.lockspaces().fake_mount(true);
-    agent.carry_out(0, Request::LeaveNow, None);
+    agent.carry_out(0, Command::LeaveNow);
     agent.leave_further(1);
     assert!(matches!(agent.leaving, Leaving::Closing { .. }));
     agent.leave_further(1_000_000);
     assert!(agent.leaving == Leaving::No && !agent.machine.workload.is_closing());
     agent.lockspaces().fake_mount(false);
-    agent.carry_out(1_000_000, Request::LeaveNow, None);
+    agent.carry_out(1_000_000, Command::LeaveNow);
     agent.leave_further(1_000_001);
     assert_eq!(agent.leaving, Leaving::Gone);
 }
@@ -84,11 +85,11 @@ fn a_node_does_not_leave_while_its_workload_runs() {
     agent.machine.workload.fake_workload(Some(rustix::process::Pid::from_child(&workload)));
     agent.leave_further(0);
     let closes_unasked = agent.machine.workload.is_closing();
-    agent.carry_out(0, Request::Poweroff, None);
+    agent.carry_out(0, Command::ShutDown(Shutdown::Poweroff));
     agent.leave_further(1);
     let _ = (workload.kill(), workload.wait());
     assert!(!closes_unasked && matches!(agent.leaving, Leaving::Closing { .. }) && agent.shutdown.is_some());
     agent.machine.workload.fake_workload(None);
     agent.leave_further(2);
-    assert_eq!((agent.leaving, agent.shutdown), (Leaving::Gone, Some(Request::Poweroff)));
+    assert_eq!((agent.leaving, agent.shutdown), (Leaving::Gone, Some(Shutdown::Poweroff)));
 }

@@ -231,6 +231,15 @@ fn the_core_keeps_its_borders() {
 }
 
 #[test]
+fn the_loop_takes_commands_and_the_operator_only_reads() {
+    for (directory, words) in [("operator", ["&mut Node", "&mut Machine"]), ("run", ["SocketQuery", "Query"])] {
+        for (path, code) in code_of(&format!("agent/{directory}")) {
+            assert!(words.iter().all(|word| !has_word(&code, word)), "src/{path} must name none of {words:?}");
+        }
+    }
+}
+
+#[test]
 fn no_part_of_the_state_names_another() {
     let parts = ["Acceptor", "Configs", "Departures", "Disks", "Member", "Peers", "Proposer", "Qdisk", "Startup"];
     for (path, code) in code_of("cluster/state").iter().filter(|(path, _)| path != "cluster/state/mod.rs") {

@@ -87,7 +87,7 @@ fn run(cluster: &mut Cluster, binary: &Path) -> Result<()> {
 }
 
 /// More requests at once than the agent serves in one turn, three of them to fence. The agent accepts one and refuses
-/// the others, including the last, which it processes while the first is in progress.
+/// the others, including the last, which it reads in the next turn.
 fn one_of_three_at_once(cluster: &mut Cluster, by: u8, victim: u8, other: u8) -> Result<()> {
     let mut requests = vec!["votes".to_owned(); 9];
     requests[0] = format!("fence {victim}");
@@ -109,7 +109,8 @@ fn one_of_three_at_once(cluster: &mut Cluster, by: u8, victim: u8, other: u8) ->
         stream.read_to_string(&mut printed)?;
         let head = match number {
             0 => "quorate 2 0\nThe other members are evicting that node",
-            1 | 8 => "quorate 2 1\nNothing was done: another request was just accepted",
+            1 => "quorate 2 1\nNothing was done: another request was just accepted",
+            8 => "quorate 2 1\nNothing was done: this node already has a request pending to fence",
             _ => "quorate 2 0\n",
         };
         ensure!(printed.starts_with(head), "{number}: {printed}");
