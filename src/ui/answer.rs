@@ -42,7 +42,7 @@ pub fn text(query: &Query, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt:
 /// Answers one line from a client.
 pub fn answer(line: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     match SocketQuery::parse(line) {
-        SocketQuery::Typed(query) => typed(line, &query, snapshot, out),
+        SocketQuery::Console(query) => typed(line, &query, snapshot, out),
         SocketQuery::MayMount => plain(out, |text| may_mount(snapshot, text)),
         SocketQuery::Mount(directory) => mount(directory, snapshot, out),
         SocketQuery::DataDisks => {

@@ -204,7 +204,7 @@ impl Desk<'_> {
                 return reply::plain(out, |text| self.host.down(now_ms, stopped, stop_ms, text));
             }
             query => {
-                let typed = if let SocketQuery::Typed(query) = &query { Some(query) } else { None };
+                let typed = if let SocketQuery::Console(query) = &query { Some(query) } else { None };
                 let mut written = Ok(());
                 self.answer(typed, &mut |snapshot| written = answer::answer(line, snapshot, out));
                 return written;

@@ -155,7 +155,7 @@ pub enum Waiting {
     /// The network to these nodes. The quorum disk shows them alive, so they are not evicted yet.
     Network(NodeSet),
     /// Another machine runs as this node.
-    Copy,
+    Clone,
     /// More votes. The named node has some, but it runs a different configuration.
     OtherConfig {
         /// The node.

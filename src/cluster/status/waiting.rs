@@ -25,7 +25,7 @@ pub fn reason(cx: &Cx, state: &State, policy: &Policy) -> Waiting {
 fn to_start(cx: &Cx, state: &State) -> Waiting {
     let cannot_store = !incarnation::knows_earlier_ones(cx, state) || state.qdisk.refused_write().is_some();
     match state.disks.iter().find(|disk| disk.is_failing()) {
-        _ if !cx.has_incarnation() && state.startup.clone_suspected(cx) => Waiting::Copy,
+        _ if !cx.has_incarnation() && state.startup.clone_suspected(cx) => Waiting::Clone,
         _ if cx.boot.clock_s == 0 && cannot_store => Waiting::Clock,
         _ if !state.qdisk.is_failing() => Waiting::Startup,
         Some(disk) => Waiting::DataDisk { disk: disk.index() },

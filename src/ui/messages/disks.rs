@@ -202,7 +202,7 @@ pub fn qdisk_trouble<'a>(snapshot: &'a Snapshot<'a>) -> Option<impl Display + 'a
         fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
             let Trouble(snapshot, qdisk) = *self;
             match (qdisk.fault, qdisk.error, qdisk.good_ms_ago) {
-                _ if snapshot.status.waiting_for == Waiting::Copy => {
+                _ if snapshot.status.waiting_for == Waiting::Clone => {
                     f.write_str("not used while another machine runs as this node")
                 }
                 (Some(fault), ..) => write!(f, "NOT usable: {}", Plain(fault)),

@@ -17,7 +17,7 @@ pub const fn waiting_kind(waiting: &Waiting) -> &'static str {
         Waiting::Votes { .. } => "votes",
         Waiting::Coordinator(_) => "coordinator",
         Waiting::Network(_) => "network",
-        Waiting::Copy => "copy",
+        Waiting::Clone => "copy",
         Waiting::OtherConfig { .. } => "other-config",
         Waiting::Config(_) => "config",
         Waiting::Removed(_) => "removed",
@@ -76,7 +76,7 @@ impl Display for WithNames<'_, Waiting> {
                     None => Ok(()),
                 }
             }
-            Waiting::Copy => write!(
+            Waiting::Clone => write!(
                 f,
                 "its next boot: another machine already runs as {}. If this machine is the copy, switch it off. If it \
                  is to replace the other one, switch the other one off, then `reboot` this one",

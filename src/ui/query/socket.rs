@@ -7,11 +7,11 @@ use super::typed::Query;
 use crate::base::ConfigStamp;
 use crate::ui::request::{NodeName, ServiceCommand};
 
-/// One line from a client. All but `Typed` are answered with an `api::Reply`, whose value is named here if it has one.
+/// One line from a client. All but `Console` are answered with an `api::Reply`, whose value is named here, if any.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SocketQuery<'a> {
     /// A query that can also be typed on a console.
-    Typed(Query),
+    Console(Query),
     /// May shared storage be mounted now?
     MayMount,
     /// How does the configuration mount this directory? A `reply::Mount`.
@@ -90,7 +90,7 @@ impl<'a> SocketQuery<'a> {
     /// Parses a line. A malformed socket-only query is parsed as a console command instead, so that the answer shows
     /// the correct usage.
     pub fn parse(line: &'a str) -> SocketQuery<'a> {
-        Self::of_command(line).unwrap_or_else(|| SocketQuery::Typed(Query::parse(line)))
+        Self::of_command(line).unwrap_or_else(|| SocketQuery::Console(Query::parse(line)))
     }
 
     fn of_command(line: &'a str) -> Option<SocketQuery<'a>> {
@@ -105,7 +105,7 @@ impl<'a> SocketQuery<'a> {
             _ => {
                 if let Some(request) = line.strip_prefix("may ") {
                     match Query::parse(request) {
-                        Query::Do(request) => SocketQuery::Typed(Query::May(request)),
+                        Query::Do(request) => SocketQuery::Console(Query::May(request)),
                         _ => return None,
                     }
                 } else if let Some(is_off) = line.strip_prefix("config apply-without ") {
@@ -113,7 +113,7 @@ impl<'a> SocketQuery<'a> {
                 } else if let Some(command) = line.strip_prefix("progress ") {
                     SocketQuery::Progress(service_command(command)?)
                 } else if let Some(arguments) = line.strip_prefix("dlm_tool ") {
-                    SocketQuery::Typed(Query::Rhcs(RhcsQuery::of_dlm_tool(arguments)?))
+                    SocketQuery::Console(Query::Rhcs(RhcsQuery::of_dlm_tool(arguments)?))
                 } else if let Some(name) = line.strip_prefix("service-state ") {
                     SocketQuery::ServiceState(name.try_into().ok()?)
                 } else if let Some(name) = line.strip_prefix("settled ") {
@@ -150,10 +150,10 @@ impl<'a> SocketQuery<'a> {
     /// Whether the query modifies state and is therefore denied to read-only clients.
     pub fn changes(&self) -> bool {
         match self {
-            SocketQuery::Typed(Query::Do(_) | Query::May(_)) | SocketQuery::Verdict(_) => true,
+            SocketQuery::Console(Query::Do(_) | Query::May(_)) | SocketQuery::Verdict(_) => true,
             SocketQuery::Forced(_) | SocketQuery::ConfigPut(..) | SocketQuery::ConfigApply(_) => true,
             SocketQuery::Installed(_) | SocketQuery::SystemUp | SocketQuery::SystemDown => true,
-            SocketQuery::Typed(_) | SocketQuery::MayMount | SocketQuery::Mount(_) | SocketQuery::DataDisks => false,
+            SocketQuery::Console(_) | SocketQuery::MayMount | SocketQuery::Mount(_) | SocketQuery::DataDisks => false,
             SocketQuery::Reached(_) | SocketQuery::Fenced(..) | SocketQuery::Answered(_) | SocketQuery::Left => false,
             SocketQuery::EventsSince(_) | SocketQuery::IsActive(_) | SocketQuery::ConfigRunning => false,
             SocketQuery::Progress(_) | SocketQuery::Settled(_) | SocketQuery::ServiceState(_) => false,
@@ -170,7 +170,7 @@ fn service_command(line: &str) -> Option<ServiceCommand> {
 impl Display for SocketQuery<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            SocketQuery::Typed(query) => query.fmt(f),
+            SocketQuery::Console(query) => query.fmt(f),
             SocketQuery::MayMount => f.write_str("may mount"),
             SocketQuery::Mount(directory) => write!(f, "mount {directory}"),
             SocketQuery::DataDisks => f.write_str("data"),
@@ -272,11 +272,11 @@ mod tests {
             "may status",
         ] {
             assert!(
-                matches!(SocketQuery::parse(line), SocketQuery::Typed(Query::Unknown | Query::Misused(_))),
+                matches!(SocketQuery::parse(line), SocketQuery::Console(Query::Unknown | Query::Misused(_))),
                 "{line}"
             );
         }
-        let typed = SocketQuery::Typed(Query::Show(Topic::Status, Form::Json));
+        let typed = SocketQuery::Console(Query::Show(Topic::Status, Form::Json));
         assert_eq!(SocketQuery::parse("status --json"), typed);
     }
 }

@@ -24,7 +24,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
         writeln!(out, "Waiting for: {}", WithNames(snapshot, status.waiting_for))?;
     }
     if !gone
-        && !matches!(status.waiting_for, Waiting::Startup | Waiting::Copy | Waiting::Removed(_) | Waiting::Network(_))
+        && !matches!(status.waiting_for, Waiting::Startup | Waiting::Clone | Waiting::Removed(_) | Waiting::Network(_))
     {
         unreachable(snapshot, out)?;
     }

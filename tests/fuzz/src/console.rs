@@ -180,7 +180,7 @@ pub fn request(line: &str) {
         let (head, body) = out.split_once('\n').expect("a first line");
         let code = head.strip_prefix("quorate 2 ").and_then(|code| code.parse::<u8>().ok());
         // Machine-readable queries have replies of their own.
-        let SocketQuery::Typed(query) = SocketQuery::parse(line) else { return assert!(code.is_some()) };
+        let SocketQuery::Console(query) = SocketQuery::parse(line) else { return assert!(code.is_some()) };
         match query {
             Query::Show(_, form) => {
                 assert!(matches!(code, Some(0 | 1)), "{head}");

@@ -502,7 +502,7 @@ fn status_names_the_known_cause_of_a_silence() {
         ("other key, running", Waiting::Network(third), third, None, 95_000),
         ("other key, no quorum", Waiting::Votes { have: 4, need: 5 }, third, None, 95_000),
         ("removed", Waiting::Removed(status.config), none, None, 95_000),
-        ("copy", Waiting::Copy, none, None, 95_000),
+        ("copy", Waiting::Clone, none, None, 95_000),
         ("this node has left", Waiting::Network(third), none, Some(Leaving::Gone), 95_000),
         ("my-vm3 has just left", Waiting::Nothing, none, None, 34_500),
     ] {
@@ -517,7 +517,7 @@ fn status_names_the_known_cause_of_a_silence() {
     }
     assert!(!all.contains("network"), "{all}");
     golden("known-causes.txt", &all);
-    status.waiting_for = Waiting::Copy;
+    status.waiting_for = Waiting::Clone;
     status.qdisk = status.qdisk.map(|qdisk| QdiskStatus { usable: false, good_ms_ago: None, ..qdisk });
     let shown = unwrapped(&texts(&status, &cluster(), &[Topic::Status]));
     assert!(shown.contains("Quorum disk: not used while another machine runs as this node"), "{shown}");

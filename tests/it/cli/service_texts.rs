@@ -242,7 +242,7 @@ fn every_situation_is_explained() {
         writeln!(text, "== {title}\n{}", status.lines().find(|line| line.starts_with("Services:")).unwrap()).unwrap();
         text.extend(status.split_inclusive('\n').nth(1).filter(|line| line.starts_with("Services NOT")));
         for line in ["services"].iter().chain(*lines) {
-            if !matches!(quorate::ui::query::SocketQuery::parse(line), quorate::ui::query::SocketQuery::Typed(_)) {
+            if !matches!(quorate::ui::query::SocketQuery::parse(line), quorate::ui::query::SocketQuery::Console(_)) {
                 let reply: Reply<serde_json::Value> = world.with_snapshot(|snapshot| scene::reply(line, snapshot));
                 let value = reply.value.map(|value| format!(", {value}")).unwrap_or_default();
                 let out = &mut quorate::ui::wrap::Wrap::new(&mut text, 4);

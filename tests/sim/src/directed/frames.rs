@@ -275,7 +275,7 @@ pub(super) fn t3_copied_node_does_not_disturb_original() {
         }
     };
     runs(&mut world, 20);
-    let waits = |world: &World| world.status_of(copied).is_some_and(|status| status.waiting_for == Waiting::Copy);
+    let waits = |world: &World| world.status_of(copied).is_some_and(|status| status.waiting_for == Waiting::Clone);
     assert!(waits(&world), "the copy does not wait");
     // The original is off for a moment and comes back.
     world.run_to(world.now() + 10 * S);

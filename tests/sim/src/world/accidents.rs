@@ -71,7 +71,7 @@ impl World {
             self.pause_for(node.index(), Some(pause), true);
         }
         let waiting = self.run_copy(node, connected, length);
-        if waiting != Waiting::Copy {
+        if waiting != Waiting::Clone {
             self.checker.fail("CLONE", self.now, format!("the copy of {node} says that it waits for {waiting:?}"));
         }
     }
