@@ -172,6 +172,8 @@ pub enum LockspaceError {
     Ignored,
     /// The lockspace no longer exists.
     Gone,
+    /// The start was not tried, because GFS2 would skip the journal of a failed node. The machine has to be reset.
+    SkipsJournal,
 }
 
 impl fmt::Display for LockspaceError {
@@ -180,6 +182,7 @@ impl fmt::Display for LockspaceError {
             LockspaceError::Errno(errno) => write!(f, "kernel error {errno}"),
             LockspaceError::Ignored => f.write_str("the kernel did not start the lockspace; see dmesg"),
             LockspaceError::Gone => f.write_str("the lockspace no longer exists"),
+            LockspaceError::SkipsJournal => f.write_str("the kernel has forgotten the GFS2 journal of a failed node"),
         }
     }
 }

@@ -112,6 +112,9 @@ impl Lockspaces {
         let commands = Worker::start("lockspaces", move |Job { op, asked }| {
             dlm.know(*theirs.addresses.lock().unwrap_or_else(PoisonError::into_inner));
             let result = match asked {
+                Asked::Lockspace(name, command) if dlm.would_skip_a_journal(name, &command) => {
+                    return Done { op, result: Err(LockspaceError::SkipsJournal) };
+                }
                 Asked::Lockspace(name, command) => {
                     dlm.command(name, &command).inspect_err(|error| log::error!("lockspace {name}: {error}"))
                 }

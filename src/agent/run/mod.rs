@@ -511,6 +511,9 @@ impl Agent {
     /// Passes events and results of the kernel's lockspaces to the core.
     fn take_lockspaces(&mut self) {
         while let Some(event) = self.machine.lockspaces.as_mut().and_then(Lockspaces::collect) {
+            if let Event::LockspaceDone { result: Err(why @ LockspaceError::SkipsJournal), .. } = event {
+                self.machine.self_fence(format_args!("{why}"));
+            }
             self.step(event);
         }
         while let Some(news) = self.machine.lockspaces.as_ref().and_then(Lockspaces::take_news) {

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use super::files::{Files, clear, mkdir, mkdir_new, number, read, rmdir, write};
+use super::slots::Exchange;
 use super::{LOCKSPACES, Progress, nodes_in};
 use crate::base::limits::NODES_MAX;
 use crate::base::lockspace::{JoinGeneration, LockspaceName, Roster};
-use crate::base::{Incarnation, NodeId};
+use crate::base::{Incarnation, Incarnations, NodeId, NodeSet};
 use crate::drv::file_error::{FileError, Path, path};
 
 /// The configfs directory with the members of all lockspaces.
@@ -21,12 +22,18 @@ pub struct Members {
     name: LockspaceName,
     /// Per node, the incarnation and `JoinGeneration` for which its entry was created.
     made: [Option<(Incarnation, JoinGeneration)>; NODES_MAX],
+    /// The members that may have written to a journal: a recovery with them may have got past the exchange of slots.
+    writers: NodeSet,
+    /// The kernel may have erased the slots of all members.
+    lacks_slots: bool,
+    /// The lockspace was started since its last stop.
+    pub is_started: bool,
 }
 
 impl Members {
     /// No members.
     pub fn new(name: LockspaceName) -> Members {
-        Members { name, made: [None; NODES_MAX] }
+        Members { name, made: [None; NODES_MAX], writers: NodeSet::EMPTY, lacks_slots: false, is_started: false }
     }
 
     /// The lockspace.
@@ -46,10 +53,38 @@ impl Members {
         path(&[&self.nodes(), "/", &number(node)])
     }
 
+    /// Stops the lockspace, and finds out what has become of the slots.
+    pub fn stop(&mut self, files: &mut impl Files) -> Result<(), FileError> {
+        let name = self.name;
+        files.kernel_log(&mut |_| {});
+        let mut exchange = Exchange::of_status(progress(files, name).unwrap_or_default().status);
+        control(files, name, "0")?;
+        if !core::mem::take(&mut self.is_started) {
+            return Ok(());
+        }
+        files.kernel_log(&mut |line| exchange = about(name, line).and_then(Exchange::of_message).unwrap_or(exchange));
+        if matches!(exchange, Exchange::Complete | Exchange::Unknown) {
+            let made = (0..NODES_MAX).filter(|index| self.made[*index].is_some());
+            self.writers = made.filter_map(NodeId::from_index).collect();
+        }
+        if exchange != Exchange::NotBegun {
+            self.lacks_slots = exchange != Exchange::Complete;
+        }
+        Ok(())
+    }
+
+    /// Has a member failed that may have written, and whose slot the kernel may have erased?
+    pub fn has_lost_a_writer(&self, cluster: NodeSet, incarnations: &Incarnations) -> bool {
+        let is_gone = |node: NodeId| {
+            self.made[node.index()].is_some_and(|(made, _)| !cluster.contains(node) || made != incarnations.of(node))
+        };
+        self.lacks_slots && self.writers.iter().any(is_gone)
+    }
+
     /// Removes all entries but keeps the directory.
     pub fn clear(&mut self, files: &mut impl Files) -> Result<(), FileError> {
         clear(files, &self.nodes(), &mut |_, _| Ok(()))?;
-        self.made = [None; NODES_MAX];
+        *self = Members::new(self.name);
         Ok(())
     }
 
@@ -71,6 +106,7 @@ impl Members {
         }
         let present = nodes_in(files, &nodes)?;
         kept = kept.intersection(present);
+        self.writers = self.writers.intersection(kept);
         for node in present.without(kept).iter() {
             rmdir(files, &self.node(node))?;
             self.made[node.index()] = None;

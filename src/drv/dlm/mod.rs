@@ -13,6 +13,7 @@ pub(crate) mod files;
 mod lockspace;
 pub(crate) mod misc;
 pub(crate) mod plock;
+mod slots;
 pub(crate) mod uevent;
 mod user;
 mod withdraw;
@@ -185,7 +186,19 @@ impl<F: Files> Dlm<F> {
 
     /// Stops the lockspace. No locks are granted after this returns.
     pub fn stop(&mut self, name: LockspaceName) -> Result<(), FileError> {
-        lockspace::control(&mut self.files, name, "0")
+        match self.lockspaces.iter_mut().find(|members| members.name() == name) {
+            Some(members) => members.stop(&mut self.files),
+            None => lockspace::control(&mut self.files, name, "0"),
+        }
+    }
+
+    /// Would this command make a GFS2 go on without the journal of a failed node? See `slots`. Nothing can give the
+    /// kernel that knowledge back, so the machine has to be reset instead.
+    pub fn would_skip_a_journal(&mut self, name: LockspaceName, command: &LockspaceCommand) -> bool {
+        let LockspaceCommand::Start { cluster, incarnations, entering: false, .. } = command else { return false };
+        let members = self.lockspaces.iter().find(|members| members.name() == name);
+        members.is_some_and(|it| it.has_lost_a_writer(*cluster, incarnations))
+            && user::may_be_gfs2(&mut self.files, name)
     }
 
     /// Sets the members of a stopped lockspace and starts its recovery.
@@ -216,6 +229,7 @@ impl<F: Files> Dlm<F> {
         if entering {
             lockspace::set_id(files, name)?;
         }
+        members.is_started = true;
         lockspace::start(files, name)?;
         if entering {
             lockspace::event_done(files, name, 0)?;

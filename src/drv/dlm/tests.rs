@@ -19,6 +19,8 @@ struct FakeKernel {
     ignores_starts: bool,
     /// Another member does not answer: the status stays 0, and only the log shows the start.
     member_unresponsive: bool,
+    /// The message of the recovery that the next stop interrupts.
+    at_stop: &'static str,
     has_log: bool,
     pauses: u32,
 }
@@ -127,6 +129,8 @@ impl Files for FakeKernel {
             if starts {
                 self.log.push(format!("dlm: {name}: dlm_recover 1"));
                 self.files.insert(format!("{dir}/recover_nodeid"), b"2\n".into());
+            } else if !self.at_stop.is_empty() {
+                self.log.push(format!("dlm: {name}: {}", std::mem::take(&mut self.at_stop)));
             }
             let status = if starts && !self.member_unresponsive { "1\n" } else { "0\n" };
             self.files.insert(format!("{dir}/recover_status"), status.into());
@@ -528,4 +532,44 @@ fn a_gfs2_that_withdraws_is_answered_once() {
     assert_eq!(poll(&mut played), [("vault:storage".to_owned(), true)]);
     assert_eq!(poll(&mut played), []);
     assert_eq!(played.done.last().unwrap(), "write /sys/fs/gfs2/vault:storage/lock_module/withdraw <- 1");
+}
+
+#[test]
+fn no_gfs2_is_started_that_would_skip_the_journal_of_a_failed_node() {
+    // The status before a stop, and the message during it.
+    const DONE: (&str, &str) = ("ff", "");
+    const EARLY: (&str, &str) = ("0", "dlm_recover_members error -4");
+    const AMID: (&str, &str) = ("0", "dlm_recover_members_wait error -4");
+    const LATE: (&str, &str) = ("1", "dlm_recover_directory error -4");
+    const UNTOLD: (&str, &str) = ("1", "");
+    // Node 2 is a member of each of these recoveries, and not of the next.
+    for (stops, node_2, is_gfs2, skips) in [
+        (&[DONE, AMID][..], None, true, true),
+        (&[DONE, AMID], Some(6), true, true),
+        (&[DONE, AMID, EARLY], None, true, true),
+        (&[UNTOLD], None, true, true),
+        (&[DONE, AMID], Some(5), true, false),
+        (&[DONE, AMID], None, false, false),
+        (&[DONE, AMID, LATE], None, true, false),
+        (&[DONE, EARLY], None, true, false),
+        (&[DONE], None, true, false),
+        (&[AMID], None, true, false),
+    ] {
+        let mut dlm = opened();
+        dlm.files.dir(&format!("{}/vault:{}", withdraw::GFS2_DIR, if is_gfs2 { "storage" } else { "other" }));
+        let both = roster(&[(1, 7, 1), (2, 5, 1)]);
+        for (round, (status, message)) in stops.iter().enumerate() {
+            dlm.start(name(), &both, both.members, &both.incarnations, round == 0).unwrap();
+            dlm.files.file(format!("{LOCKSPACES}/storage/recover_status"), status);
+            dlm.files.at_stop = message;
+            (0..2).for_each(|_| dlm.stop(name()).unwrap());
+        }
+        let start = LockspaceCommand::Start {
+            roster: roster(&[(1, 7, 1)]),
+            cluster: nodes(if node_2.is_some() { &[1, 2] } else { &[1] }),
+            incarnations: incarnations(&[(1, 7), (2, node_2.unwrap_or(5))]),
+            entering: false,
+        };
+        assert_eq!(dlm.would_skip_a_journal(name(), &start), skips, "{stops:?} {node_2:?} {is_gfs2}");
+    }
 }

@@ -32,3 +32,12 @@ pub fn user_of(files: &mut impl Files, cluster: &str, name: LockspaceName) -> Us
     let number = read.ok().and_then(|length| str::from_utf8(buffer[..length].trim_ascii()).ok());
     User::FileSystem(number.filter(|number| !number.is_empty()).and_then(|number| number.try_into().ok()))
 }
+
+/// False if no GFS2 has this lockspace.
+pub(super) fn may_be_gfs2(files: &mut impl Files, name: LockspaceName) -> bool {
+    let mut is_found = false;
+    let listed = files.dirs(GFS2_DIR, &mut |table, _| {
+        is_found |= table.rsplit(|byte| *byte == b':').next() == Some(name.as_str().as_bytes());
+    });
+    is_found || !matches!(listed, Ok(()) | Err(Errno::NOENT))
+}

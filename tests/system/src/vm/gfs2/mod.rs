@@ -45,7 +45,7 @@ struct Trial {
     run: fn(&mut Story, &Stage<'_>) -> Result<()>,
 }
 
-const TRIALS: [Trial; 19] = [
+const TRIALS: [Trial; 20] = [
     Trial { name: "form", what: "files written by one node are immediately visible to all others", run: form::run },
     Trial { name: "outside", what: "the volume of the file system grows beyond the data disk", run: outside::run },
     Trial { name: "pause", what: "the holder of the reservation is paused while it writes", run: faults::pause },
@@ -60,6 +60,7 @@ const TRIALS: [Trial; 19] = [
         run: moments::race,
     },
     Trial { name: "leaving", what: "a node fails while another one unmounts", run: moments::leaving },
+    Trial { name: "slots", what: "a node fails while the kernels exchange their slots", run: moments::slots },
     Trial { name: "remount", what: "all nodes unmount one after the other and mount again", run: moments::remount },
     Trial { name: "withdraw", what: "GFS2 withdraws on one node, but the node keeps running", run: withdraw::run },
     Trial { name: "failed-write", what: "GFS2 withdraws because its disk fails", run: withdraw::after_failed_write },

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail, ensure};
 use quorate_guest::line::Command;
 use quorate_lab::story::Story;
 use quorate_lab::wait;
@@ -179,5 +179,31 @@ pub fn remount(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     stage.work(&ids)?;
     stage.verify(story, &ids)?;
     stage.watch.check_no_reset_except(&[], &marks)?;
+    stage.work(&ids)
+}
+
+/// A kernel that has erased the slots must not begin the next recovery. The exchange takes milliseconds. To hold it
+/// open, the lowest node, which collects the slots, waits for two that do not reach each other.
+pub fn slots(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
+    let (ids, watch) = (stage.ids(), stage.watch);
+    let [low, ..] = ids[..] else { bail!("no nodes") };
+    let others: Vec<u8> = faults::others(stage)?.into_iter().filter(|id| *id != low).collect();
+    let [.., stays, falls] = others[..] else { bail!("this trial needs four nodes") };
+    let mounts = *watch.but(&[low, stays, falls]).first().context("this trial needs four nodes")?;
+    stage.unmount(&[mounts])?;
+    stage.works_on(&[low, stays, falls])?;
+    let (console, lines) = (watch.marks(), stage.marks()?);
+    watch.lab.cut(stays, falls);
+    stage.begin_mount(mounts)?;
+    stage.wait_for_kernel_line(low, &format!("dlm_recover_members {} nodes", ids.len()), &lines)?;
+    Fault::Kill.inject(stage, falls)?;
+    story.did(Fault::Kill.reported(falls));
+    story.saw(stage.wait_for_kernel_line(low, "dlm_recover_members_wait error", &lines)?);
+    watch.wait_for_line(low, "forgotten the GFS2 journal", &console, RECOVERED_WITHIN)?;
+    story.saw(format_args!("node {low} has reset itself"));
+    ensure!(!stage.kernel(low, &lines)?.concat().contains("recover_slot jid"), "node {low} has skipped a journal");
+    // The mount may never end, which is a limit of the kernel.
+    stage.calm()?;
+    stage.verify(story, &ids)?;
     stage.work(&ids)
 }
