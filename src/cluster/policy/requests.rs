@@ -17,6 +17,9 @@ use crate::wire::EvictionRequest;
 
 /// Timeout of an eviction request.
 const REQUEST_MS: u64 = 30_000;
+/// The time that the kernels get to recover from one fence before a request causes the next. At the start of a
+/// recovery, a fence makes them forget its victim's journal, and so resets them (`drv::dlm::slots`).
+const RECOVERY_MS: u64 = 2_000;
 
 /// The requests of this node.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
@@ -26,6 +29,8 @@ pub struct Requests {
     stalls: Stalls,
     /// The member to evict for as long as its disk stalls.
     blocker: Option<EvictionRequest>,
+    /// Both requests are held back, because the last fence has ended less than `RECOVERY_MS` ago.
+    awaits_recovery: bool,
 }
 
 impl Requests {
@@ -48,7 +53,11 @@ impl Requests {
         if let Some((pending, _)) = self.fence.filter(|(pending, _)| pending.node != node) {
             return Err(RequestRefused::Pending(pending.node));
         }
-        let view = state.member.joined(cx).filter(|_| state.member.is_active()).ok_or(RequestRefused::NotActive)?;
+        let view = state.member.joined(cx).ok_or(RequestRefused::NotActive)?;
+        // A second member without its disk shares the first one's wait for queued writes.
+        if !state.member.is_active() && !state.peers.of(node).is_blocking() {
+            return Err(RequestRefused::NotActive);
+        }
         if !view.members.contains(node) {
             return Err(RequestRefused::NotMember);
         }
@@ -75,6 +84,7 @@ impl Requests {
 
     /// Makes and drops the requests that are due.
     pub fn poll(&mut self, cx: &Cx, state: &State, step: &mut Step<'_>) {
+        self.awaits_recovery = cx.now_ms < state.departures.last_fence_ms() + RECOVERY_MS;
         self.poll_fence(cx, state, step);
         self.poll_blocker(cx, state, step);
     }
@@ -82,9 +92,11 @@ impl Requests {
     /// Chooses among the members that have been blocking for too long.
     fn poll_blocker(&mut self, cx: &Cx, state: &State, step: &mut Step<'_>) {
         let overdue = self.stalls.poll(cx, state);
-        // A coordinator without its disk could not fence the others.
-        let coordinator = state.member.coordinator().filter(|node| overdue.contains(*node));
-        let blocker = coordinator.into_iter().chain(overdue.iter()).find_map(|it| self.may_fence(cx, state, it).ok());
+        // A coordinator without its disk could not fence the others, so they wait until it is overdue too.
+        let coordinator = state.member.coordinator().filter(|node| state.peers.of(*node).is_blocking());
+        let overdue = if coordinator.is_none_or(|node| overdue.contains(node)) { overdue } else { NodeSet::EMPTY };
+        let first = coordinator.filter(|node| overdue.contains(*node));
+        let blocker = first.into_iter().chain(overdue.iter()).find_map(|it| self.may_fence(cx, state, it).ok());
         if blocker == self.blocker {
             return;
         }
@@ -109,6 +121,9 @@ impl Requests {
 
     /// The member whose eviction this node wants.
     pub fn wish(&self, cx: &Cx) -> Option<EvictionRequest> {
+        if self.awaits_recovery {
+            return None;
+        }
         self.fence.map(|(request, _)| request).or(self.blocker).filter(|request| request.node != cx.me())
     }
 

@@ -109,6 +109,7 @@ macro_rules! each_directed_scenario {
             i4_flush_counts_only_if_it_follows_the_fence,
             i4_abort_that_blocks_the_disk_for_70_s_resets_no_survivor,
             stall_of_some_members_ends_with_their_fence,
+            second_fence_by_hand_lets_the_kernels_recover_first,
             stall_that_ends_in_time_is_forgotten,
             stall_is_not_a_full_queue,
             stall_of_all_members_fences_nobody,

@@ -28,24 +28,38 @@ fn check_no_request(world: &mut World, length: Micros) {
 
 pub(super) fn stall_of_some_members_ends_with_their_fence() {
     // The coordinator is the first in this order.
-    for (nodes, cut, within) in [(2, &[0][..], 40 * S), (2, &[1], 40 * S), (3, &[0], 40 * S), (5, &[0, 1], 50 * S)] {
+    for (nodes, cut, within) in
+        [(2, &[0][..], 40 * S), (2, &[1], 40 * S), (3, &[0], 40 * S), (5, &[0, 1], 42 * S), (5, &[1, 0], 42 * S)]
+    {
         let (mut world, leader, others) = mounted(Options { shares_lun: true, ..Options::calm(nodes, true) });
         let all = [vec![leader], others].concat();
-        let cut: NodeSet = cut.iter().map(|at| all[*at]).collect();
-        for id in cut.iter() {
+        for id in cut.iter().map(|at| all[*at]) {
+            world.run_to(world.now() + S);
             world.hang_disk(id, 0, FOREVER);
             world.hang_qdisk(id, FOREVER);
             world.keep_off(id);
         }
-        check_no_request(&mut world, 29 * S);
+        let cut: NodeSet = cut.iter().map(|at| all[*at]).collect();
+        check_no_request(&mut world, 28 * S);
         let rest = NodeSet::from_iter(all).without(cut);
-        let is_in_time = world.run_until(within - 29 * S, |world| world.all_in(rest));
+        let is_in_time = world.run_until(within - 28 * S, |world| world.all_in(rest));
         print_trace(&world);
         assert!(is_in_time, "{cut} of {nodes} nodes still block");
         let reasons = world.departure_reasons(rest.first().unwrap());
         assert_eq!(reasons, vec![DepartureReason::StorageLost; cut.count() as usize]);
         holds(&world);
     }
+}
+
+pub(super) fn second_fence_by_hand_lets_the_kernels_recover_first() {
+    let (mut world, leader, others) = mounted(Options::calm(4, true));
+    world.keep_off(others[0]);
+    world.request_eviction(leader, others[0]);
+    let three: NodeSet = [leader, others[1], others[2]].into_iter().collect();
+    reach(&mut world, "the first fence is over", |world| world.all_in(three));
+    world.request_eviction(leader, others[1]);
+    assert!(!world.run_until(1_900 * MS, |world| !world.all_in(three)));
+    reach(&mut world, "the second one too", |world| world.all_in([leader, others[2]].into_iter().collect()));
 }
 
 pub(super) fn stall_that_ends_in_time_is_forgotten() {
