@@ -119,7 +119,7 @@ pub struct Reason {
 }
 
 impl Reason {
-    /// The same about the thing with this index, which is below 64.
+    /// Returns this reason with one subject, such as a disk. `index` must be below 64.
     #[must_use]
     pub const fn of(self, index: usize) -> Reason {
         Reason { subjects: 1 << index, ..self }

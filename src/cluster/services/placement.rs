@@ -131,9 +131,10 @@ fn has_better_place(service: usize, owner: NodeId, overview: &Overview<'_>) -> b
     // Two rivals share a node only after a change of the configuration. The later one moves.
     let yields = overview.rival(service, owner).is_some_and(|rival| rival < service) && !flags.contains(Flags::PINNED);
     // The service is not stopped before its start elsewhere can follow at once.
-    let Some(best) = overview.best(service).filter(|_| overview.may_hold(service) == NodeSet::of(owner)) else {
+    if overview.may_hold(service) != NodeSet::of(owner) {
         return false;
-    };
+    }
+    let Some(best) = overview.best(service) else { return false };
     // Otherwise the service would be placed on its owner again, and stop and start for ever.
     let is_better = overview.weight(service, best) < overview.weight(service, owner);
     let preferred = is_better && spec.rank(best) < spec.rank(owner) && overview.report(service, best).give_ups == 0;

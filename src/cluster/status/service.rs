@@ -94,7 +94,7 @@ impl<'a> ServiceStatus<'a> {
 
     /// The overview, unless the reports of other nodes may be outdated.
     pub fn current(&self) -> Option<&'a Overview<'a>> {
-        self.overview.filter(|_| self.status.quorate)
+        if self.status.quorate { self.overview } else { None }
     }
 
     /// The view's directive for it.
