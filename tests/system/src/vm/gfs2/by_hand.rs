@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use quorate_guest::line::Command;
 use quorate_lab::story::Story;
-use quorate_lab::wait;
+use quorate_lab::watch::Marks;
 
 use super::console::{back, run_command};
 use super::faults;
@@ -37,17 +37,21 @@ pub fn run(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
 /// An unmount is critical until the operator mounts again.
 fn unmounts(story: &mut Story, stage: &Stage<'_>, id: u8) -> Result<()> {
     let directory = stage.directory();
-    let await_verdict = |text: &str| {
-        wait::until(text, JUDGED_WITHIN, || {
-            let verdict = stage.program(id, "/init check").unwrap_or_else(|error| format!("{error:#}"));
-            Ok(verdict.contains(text).then_some(verdict))
-        })
+    // The wait reads the console. QEMU translates a program anew at each start, and after a thousand starts of `check`
+    // the next kernel needs many minutes to clear that memory.
+    let await_verdict = |console: &Marks, event: &str, text: &str| {
+        stage.watch.wait_for_line(id, event, console, JUDGED_WITHIN)?;
+        let verdict = stage.program(id, "/init check").unwrap_or_else(|error| format!("{error:#}"));
+        ensure!(verdict.contains(text), "`check` on node {id} says: {verdict}");
+        Ok(verdict)
     };
+    let console = stage.watch.marks();
     stage.unmount(&[id])?;
     check_bare_directory(stage, id)?;
-    story.saw(await_verdict(&format!("CRITICAL - {directory} is not mounted"))?);
+    story.saw(await_verdict(&console, "Health is critical", &format!("CRITICAL - {directory} is not mounted"))?);
+    let console = stage.watch.marks();
     stage.program(id, &format!("/init mount {directory}"))?;
-    story.saw(await_verdict("OK - ")?);
+    story.saw(await_verdict(&console, "Health is ok", "OK - ")?);
     stage.work(&[id])
 }
 
