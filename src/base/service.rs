@@ -283,13 +283,20 @@ pub enum Obstacle {
     Failed(Failure),
 }
 
+impl Obstacle {
+    /// Has something failed? All other obstacles are wanted, or pass by themselves.
+    pub const fn is_fault(self) -> bool {
+        matches!(self, Obstacle::NoDisk(_) | Obstacle::Failed(_))
+    }
+}
+
 /// Whether a node is reset if it cannot stop a service (rule V3).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub enum OnStuck {
     /// Yes, if another node can take over, and no node was reset for this service yet.
     #[default]
     ResetOnce,
-    /// No: an operator has caused the stop, and decides.
+    /// No: an operator, a configuration or a shutdown has wanted the stop, and an operator decides.
     Ask,
     /// Yes: an operator has said so with `--force`.
     Reset,
@@ -340,7 +347,7 @@ pub struct ServiceReport {
     pub tainted: bool,
     /// The service ran here until a new configuration changed its resources.
     pub was_here: bool,
-    /// The service ran well until it was stopped for a move, a fail-back or an upgrade (rule S3).
+    /// The service ran well until it was stopped by choice, as for a move, a leave or an upgrade (rule S3).
     pub was_well: bool,
     /// The start or the stop of this resource is past its time limit, and still makes progress (rule S4).
     pub overdue: Option<u8>,

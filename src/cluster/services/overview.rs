@@ -162,10 +162,8 @@ impl Overview<'_> {
     /// over.
     pub fn spared(&self, service: usize, node: NodeId) -> Option<StuckNotReset> {
         let has = |service, flags| self.directive(service).flags.intersects(flags);
-        let is_fault = |obstacle| matches!(obstacle, Obstacle::NoDisk(_) | Obstacle::Failed(_));
-        let planned = has(service, Flags::STOPPED) || !self.obstacle(service, node).is_none_or(is_fault);
         let report = self.report(service, node);
-        if planned || (report.was_well && report.obstacle.is_none()) || report.on_stuck == OnStuck::Ask {
+        if report.on_stuck == OnStuck::Ask || (report.was_well && report.obstacle.is_none()) {
             Some(StuckNotReset::PlannedStop)
         } else if has(service, Flags::RESET_USED) {
             Some(StuckNotReset::ResetUsed)
@@ -220,7 +218,7 @@ impl Overview<'_> {
         let is_wanted = !self.directive(service).flags.intersects(Flags::STOPPED | Flags::FROZEN);
         // The pause after a failure ends for each new attempt.
         let fails = give_ups > 0 && !matches!(state, State::Running | State::Stuck);
-        let is_unfit = matches!(obstacle, Some(Obstacle::NoDisk(_) | Obstacle::Failed(_)));
+        let is_unfit = obstacle.is_some_and(Obstacle::is_fault);
         let is_barred = || self.barred(service, node).is_some() || self.rival(service, node).is_some();
         let may_not_start = || self.holders(service).is_empty() && (is_barred() || self.tainted(service).count() > 1);
         tainted && is_wanted && (fails || is_unfit || may_not_start())
@@ -252,6 +250,13 @@ impl Overview<'_> {
         } else {
             self.view.directives.drained.contains(node).then_some(Obstacle::Drained)
         }
+    }
+
+    /// Does an operator or the configuration keep the service off this node?
+    pub(super) fn is_unwanted_on(&self, service: usize, node: NodeId) -> bool {
+        self.directive(service).flags.contains(Flags::STOPPED)
+            || self.barred(service, node).is_some()
+            || self.rival(service, node).is_some()
     }
 
     /// The first service on this node from which the service must stay apart.

@@ -66,6 +66,10 @@ impl Supervisor {
                 service.is_some_and(|service| overview.has_node_with_fewer_failures(service, cx.me, give_ups))
             };
             instance.poll(duty, obstacle(instance, system, cx), &has_successor, cx, effects);
+            let is_unwanted = service.is_none_or(|service| overview.is_unwanted_on(service, cx.me));
+            if is_unwanted || system == System::ShuttingDown || instance.stopped_here {
+                instance.note_planned_stop();
+            }
         }
         let is_over = |fault_ms: u64| cx.now_ms >= fault_ms + self.outdated_taint_ms;
         let fault_ms =

@@ -364,6 +364,14 @@ impl Instance {
         }
     }
 
+    /// Rule V3: a stop that is under way is wanted, whatever has begun it. That is remembered when the wish ends.
+    pub fn note_planned_stop(&mut self) {
+        let is_stopping = matches!(self.state, State::Stopping | State::Stuck);
+        if is_stopping && self.stopping.on_stuck == OnStuck::ResetOnce {
+            self.stopping.on_stuck = OnStuck::Ask;
+        }
+    }
+
     /// Advances the state by the result of the last operation, and by the duty.
     pub fn poll(
         &mut self,
@@ -391,7 +399,8 @@ impl Instance {
         let (is_fit, is_certain) = (report.obstacle.is_none(), report.is_certain());
         match (duty, self.state) {
             (Duty::Stop, _) if is_certain => {
-                self.stopping.was_well |= self.state == State::Running && is_fit;
+                let has_fault = report.obstacle.is_some_and(Obstacle::is_fault);
+                self.stopping.was_well |= self.state == State::Running && !has_fault;
                 self.stop(None, cx, effects);
             }
             (Duty::StandBy, State::Found) if is_certain && !self.is_owned() && !self.has_swept => {

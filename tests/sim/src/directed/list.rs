@@ -458,6 +458,7 @@ macro_rules! each_directed_scenario {
             fcntl_deadlock_is_found_by_its_last_request,
             fcntl_restarted_wait_gets_no_earlier_answer,
             fcntl_end_with_their_lockspace,
+            v3_planned_stop_stays_planned_when_its_wish_ends,
         }
     };
 }

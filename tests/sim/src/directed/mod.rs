@@ -12,6 +12,7 @@ use quorate::scsi::target::Personality;
 use quorate::wire::Message;
 
 mod arbitration;
+mod commands;
 mod configurations;
 mod coordinators;
 mod detector;
@@ -47,6 +48,7 @@ mod strays;
 mod taints;
 
 use arbitration::*;
+use commands::*;
 use configurations::*;
 use coordinators::*;
 use detector::*;

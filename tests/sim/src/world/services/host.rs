@@ -106,6 +106,12 @@ impl World {
         self.machines[node.index()].host.shutting_down = true;
     }
 
+    /// The node's services may run again, as after a leave that was called off.
+    pub fn call_off_shutdown(&mut self, node: NodeId) {
+        let host = &mut self.machines[node.index()].host;
+        host.shutting_down = host.reboot_by.is_some();
+    }
+
     /// Whether a node that shuts down need not wait for its services any longer.
     pub fn services_are_stopped(&self, node: NodeId) -> bool {
         let machine = &self.machines[node.index()];
