@@ -227,7 +227,8 @@ table! {
         io_timeout_ms: u32 = 5000, 500..=120000;
         /// A node may be without a data disk for this long, although the disk works for another node. Then it is
         /// fenced, if it blocks a GFS2 or OCFS2. The owner of a service waits at least as long before it resets.
-        /// Allow for a failover of the paths. No node is fenced before `2 * io_timeout_ms`.
+        /// A node without quorum and without its disks stops its daemons after this time. Allow for a failover of the
+        /// paths, and of the array's controllers. No node is fenced before `2 * io_timeout_ms`.
         max_disk_stall_ms: u32 = 30000, 1000..=300000;
         /// A coordinator that has not proven a fence by then reports `cannot fence`, and another node tries. At least
         /// `2 * io_timeout_ms`.

@@ -79,5 +79,6 @@ pub fn disk_context(cx: &Cx, state: &State, index: usize) -> DiskContext {
         fencing: cx.settings.fencing,
         interval_ms: cx.disk_interval_ms(),
         pause_ms: cx.heartbeat_ms(),
+        io_timeout_ms: cx.io_timeout_ms(),
     }
 }

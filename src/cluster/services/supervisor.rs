@@ -90,7 +90,7 @@ impl Supervisor {
             self.unleased_since_ms = Some(cx.now_ms);
             effects.log(ServiceEvent::LeaseLost);
         }
-        self.unleased_since_ms.is_some_and(|since_ms| cx.now_ms - since_ms >= cx.timing.fence_timeout_ms.into())
+        self.unleased_since_ms.is_some_and(|since_ms| cx.now_ms - since_ms >= cx.timing.max_disk_stall_ms.into())
     }
 
     /// Gives each service the view's definition, as soon as it holds nothing by another one.

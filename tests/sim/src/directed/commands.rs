@@ -3,6 +3,7 @@
 use quorate::base::directives::{Flags, Verb};
 use quorate::base::service::Operation::{Start, Stop};
 use quorate::cluster::services::spec::ServiceSpec;
+use quorate::config::TIMING;
 
 use super::*;
 use crate::world::Defect;
@@ -33,5 +34,34 @@ pub(super) fn v3_planned_stop_stays_planned_when_its_wish_ends() {
             expect_resets(&mut world, 0);
             assert_eq!(world.answering(ADDRESS) == set(&[2]), can_start);
         }
+    }
+}
+
+/// These nodes with the shipped timing. The first service runs on node 2.
+fn shipped(nodes: u8, qdisk: bool, specs: &[ServiceSpec]) -> World {
+    running_in(Options { timing: TIMING, ..Options::calm(nodes, qdisk) }, specs)
+}
+
+/// V5: the array stalls for the last node. Only a stall beyond `max_disk_stall_ms` restarts the daemon.
+pub(super) fn v5_stall_of_the_array_restarts_no_daemon() {
+    for (stall, starts) in [(25 * S, 1), (45 * S, 2)] {
+        let mut world = shipped(2, true, &[web(&[2, 1])]);
+        world.power_off(node(1));
+        wait(&mut world, 30 * S);
+        world.hang_qdisk(node(2), world.now() + stall);
+        world.hang_disk(node(2), 0, world.now() + stall);
+        wait(&mut world, stall + 10 * S);
+        arrives(&mut world, 2);
+        assert_eq!(times(&world, Start, DAEMON).len(), starts);
+    }
+}
+
+/// V7: BUSY is a disk fault only if it lasts for `io_timeout_ms`.
+pub(super) fn v7_busy_target_taints_only_after_the_timeout() {
+    for (busy, is_tainted) in [(3 * S, false), (8 * S, true)] {
+        let mut world = shipped(3, true, &[web(&[2, 3])]);
+        world.keep_target_busy(0, world.now() + busy);
+        wait(&mut world, busy + 2 * S);
+        assert_eq!(world.report_of(node(2), 0).unwrap().tainted, is_tainted);
     }
 }

@@ -459,6 +459,8 @@ macro_rules! each_directed_scenario {
             fcntl_restarted_wait_gets_no_earlier_answer,
             fcntl_end_with_their_lockspace,
             v3_planned_stop_stays_planned_when_its_wish_ends,
+            v5_stall_of_the_array_restarts_no_daemon,
+            v7_busy_target_taints_only_after_the_timeout,
         }
     };
 }

@@ -324,7 +324,7 @@ pub(super) fn v5_address_is_withdrawn_before_the_takeover() {
     reach(&mut world, "fenced", |world| !world.keys(0).contains(&key));
     world.unplug_disk(node(2), 0, true);
     arrives(&mut world, 3);
-    wait(&mut world, 12 * S);
+    wait(&mut world, 32 * S);
     assert!(world.is_on(node(2)));
     assert_eq!(world.holders_of(ADDRESS), set(&[3]), "the old owner has not begun to stop the service");
 }

@@ -244,6 +244,11 @@ impl World {
         self.disks[disk].paths[node.index()].hung_until = until;
     }
 
+    /// Makes the target of a data disk answer BUSY until this time.
+    pub fn keep_target_busy(&mut self, disk: usize, until: Micros) {
+        self.disks[disk].busy_until = until;
+    }
+
     /// Unmaps the data disk for all nodes until this time; 0 ends it.
     pub fn unmap_disk(&mut self, disk: usize, until: Micros) {
         self.disks[disk].unmapped_until = until;

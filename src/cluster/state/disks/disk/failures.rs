@@ -272,6 +272,11 @@ impl DataDisk {
             return;
         }
         self.path.not_before_ms = step.now_ms + context.pause_ms;
+        // A busy target asks for patience. It gets as much as a silent one.
+        let has_answered_lately = self.path.good_ms.is_some_and(|at_ms| step.now_ms <= at_ms + context.io_timeout_ms);
+        if error == PrError::Busy && has_answered_lately {
+            return;
+        }
         self.keys_ms = None;
         self.probe.unanswered = 0;
         if self.path.error != Some(error) {

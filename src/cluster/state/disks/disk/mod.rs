@@ -218,6 +218,8 @@ pub struct DiskContext {
     pub interval_ms: u64,
     /// Retry delay after an error.
     pub pause_ms: u64,
+    /// A command that takes longer has failed.
+    pub io_timeout_ms: u64,
 }
 
 /// An action that an answer requires of the node.
