@@ -38,6 +38,17 @@ pub enum RequestRefused {
     Runs,
 }
 
+/// Why a new view could not become active now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Impediment {
+    /// This node is not a member of a view that has quorum.
+    NoQuorum,
+    /// These members would have to acknowledge it, and are not heard.
+    Silent(NodeSet),
+    /// None of its members reaches all data disks. This is one that is missing.
+    NoDisk(u8),
+}
+
 /// Why a data disk cannot be given up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum GiveUpRefused {

@@ -201,6 +201,7 @@ impl Node {
             }
             // A node with a different configuration may count votes differently, so ignore its votes.
             let alive = policy.detector.poll(cx, state, &policy.requests, node) && foreign.is_none();
+            state.peers.set_punctual(node, policy.detector.is_punctual(cx, node));
             if alive == state.peers.is_alive(node) {
                 continue;
             }

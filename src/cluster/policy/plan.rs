@@ -7,7 +7,7 @@
 use super::{Policy, election, flapping};
 use crate::base::{ConfigStamp, NodeId, NodeSet, View};
 use crate::cluster::cx::Cx;
-use crate::cluster::rules::{configs, disk_changes, next_view, proof, quorum, register, reregister};
+use crate::cluster::rules::{configs, disk_changes, next_view, proof, prospects, quorum, register, reregister};
 use crate::cluster::state::State;
 use crate::cluster::state::proposer::Activation;
 use crate::cluster::step::Step;
@@ -29,17 +29,20 @@ pub fn next(cx: &Cx, state: &State, policy: &mut Policy, amended: bool, step: &m
     let staying = staying(cx, state, policy, view);
     let lost = view.members.without(staying);
     let members = staying.union(joining(cx, state, view, staying));
-    let outdated = members != staying
-        || !lost.is_empty()
+    // The planner of the services has asked for its views already whether they could become active.
+    let is_needed = !lost.is_empty()
         || has_unknown_keys(cx, state, view, members)
-        || qdisk_has_changed(cx, state, view)
         || reregister_order_has_changed(cx, state, view)
-        || disk_changes::may_activate(cx, state, view, members)
         || !disk_changes::to_drop(cx, state, members).is_empty()
         || amended;
-    if !outdated {
+    let is_wanted = members != staying
+        || qdisk_has_changed(cx, state, view)
+        || disk_changes::may_activate(cx, state, view, members);
+    let may_change = || !would_block(cx, state, members);
+    if !(is_needed || (is_wanted && may_change())) {
         policy.election.end_split(step);
         let is_due = state.configs.staged().is_some()
+            && may_change()
             && state.disks.are_usable()
             && policy.election.has_backed_off(cx)
             && !policy.outage.expects_more_losses(cx, state, &policy.detector, cx.now_ms);
@@ -52,6 +55,12 @@ pub fn next(cx: &Cx, state: &State, policy: &mut Policy, amended: bool, step: &m
     }
     let waits = !lost.is_empty() && !election::may_evict_now(cx, state, policy, step);
     if waits { Next::Stay } else { Next::Members { members, lost } }
+}
+
+/// Would a view with these members replace one that works, and stay inactive?
+fn would_block(cx: &Cx, state: &State, members: NodeSet) -> bool {
+    let works = state.member.is_active() && quorum::is_quorate(cx, state);
+    works && prospects::impediment(cx, state, members).is_some()
 }
 
 /// The members that are alive, and that nothing else speaks against.

@@ -54,8 +54,10 @@ impl Requests {
             return Err(RequestRefused::Pending(pending.node));
         }
         let view = state.member.joined(cx).ok_or(RequestRefused::NotActive)?;
-        // A second member without its disk shares the first one's wait for queued writes.
-        if !state.member.is_active() && !state.peers.of(node).is_blocking() {
+        // A second member without its disk shares the first one's wait for queued writes. A silent member is what an
+        // inactive view may be waiting for.
+        let is_silent = !state.peers.silent(NodeSet::of(node)).is_empty();
+        if !state.member.is_active() && !state.peers.of(node).is_blocking() && !is_silent {
             return Err(RequestRefused::NotActive);
         }
         if !view.members.contains(node) {

@@ -16,6 +16,7 @@
 //! | `returned_keys` | which keys may be removed without a view |
 //! | `commands` | the permit for the next command to a disk |
 //! | `departure` | who may have left writes behind, and when a node has left |
+//! | `prospects` | whether a new view could become active |
 //! | `proof` | when the victims of a view are fenced |
 //! | `gate` | when a node may use the shared storage |
 //! | `paxos` | what is promised, accepted and committed |
@@ -35,6 +36,7 @@ pub mod incarnation;
 pub mod next_view;
 pub mod paxos;
 pub mod proof;
+pub mod prospects;
 pub mod quorum;
 pub mod register;
 pub mod reregister;

@@ -31,8 +31,10 @@ pub struct Context<'a> {
     pub lost_disks: DiskSet,
     /// By data disk: it has answered a read of its keys that was issued at this time or later.
     pub disks_read_ms: [u64; DATA_DISKS_MAX],
-    /// Some member reaches all data disks, so that a new view could be activated (rule S6).
+    /// A new view could be activated (rule S6).
     pub may_amend: bool,
+    /// No member is silent, so a change of plans could be completed.
+    pub hears_all: bool,
     /// No other node can have taken over this node's services (rule V5).
     pub leased: bool,
     /// The leases of all evicted nodes have expired, so they have withdrawn their addresses and ports.

@@ -6,12 +6,12 @@ use crate::base::service::Operation;
 use crate::base::{Directives, NodeId, NodeSet, ServiceId, View};
 use crate::cluster::cx::Cx;
 use crate::cluster::event::{Action, Op, SelfFence};
-use crate::cluster::rules::quorum;
+use crate::cluster::requests::Impediment;
+use crate::cluster::rules::{prospects, quorum};
 use crate::cluster::state::State;
 use crate::cluster::state::disks::DataDisk;
 use crate::cluster::step::Step;
 use crate::cluster::trace::{ServiceEvent, Trace};
-use crate::disk::NodeFlags;
 use crate::wire::{Message, ServicesReport};
 
 /// Without quorum, the lease ends this many disk intervals after a READ KEYS was issued that listed the node's key.
@@ -39,7 +39,7 @@ fn context<'a>(cx: &'a Cx, state: &'a State, services: &Services) -> Option<Cont
     }
     let view = state.member.joined(cx).filter(|view| view.config == cx.config)?;
     let candidates = overview(cx, services).map_or(NodeSet::EMPTY, |overview| overview.reset_candidates());
-    let with_disks = with_all_disks(cx, state, view);
+    let with_disks = prospects::with_all_disks(cx, state, view.members);
     let is_punctual = |node| match state.peers.of(node).heartbeat.as_ref() {
         Some(last) => !last.disks.reads_are_late,
         None => node == cx.me() && !cx.reads.are_late,
@@ -61,18 +61,12 @@ fn context<'a>(cx: &'a Cx, state: &'a State, services: &Services) -> Option<Cont
         gate_open: state.member.gate_is_open(),
         lost_disks: state.disks.iter().filter(|disk| !disk.is_usable()).map(|disk| disk.index().into()).collect(),
         disks_read_ms,
-        may_amend: !with_disks.is_empty(),
+        may_amend: prospects::impediment(cx, state, view.members).is_none(),
+        hears_all: state.peers.silent(view.members).is_empty(),
         leased: cx.now_ms < lease_ms(cx, state),
         endpoints_free: cx.now_ms >= takeover_ms(cx, state),
         resettable: candidates.union(NodeSet::of(cx.me())).iter().filter(can_spare).collect(),
     })
-}
-
-/// The members that reach all data disks.
-fn with_all_disks(cx: &Cx, state: &State, view: &View) -> NodeSet {
-    let others = view.members.intersection(state.peers.alive()).iter();
-    let others = others.filter(|node| state.peers.of(*node).flags().contains(NodeFlags::DATA_OK));
-    others.chain(state.disks.are_usable().then_some(cx.me())).collect()
 }
 
 /// Advances plans and services. The error is a reset that a view has ordered.
@@ -148,11 +142,12 @@ pub fn overview<'a>(cx: &'a Cx, services: &'a Services) -> Option<Overview<'a>> 
 
 /// Why no view could carry out a request now.
 fn impediment(cx: &Cx, state: &State) -> Option<ServiceRefused> {
-    let Some(view) = state.member.joined(cx).filter(|_| quorum::is_quorate(cx, state)) else {
-        return Some(ServiceRefused::NoQuorum);
-    };
-    let lost = state.disks.iter().find(|disk| !disk.is_usable());
-    lost.filter(|_| with_all_disks(cx, state, view).is_empty()).map(|disk| ServiceRefused::NoDisk(disk.index()))
+    let members = state.member.joined(cx).map_or(NodeSet::EMPTY, |view| view.members);
+    prospects::impediment(cx, state, members).map(|impediment| match impediment {
+        Impediment::NoQuorum => ServiceRefused::NoQuorum,
+        Impediment::Silent(nodes) => ServiceRefused::Silent(nodes),
+        Impediment::NoDisk(disk) => ServiceRefused::NoDisk(disk),
+    })
 }
 
 /// The request as it would be carried out. Only `Stop` and `Forget` need no view.

@@ -37,6 +37,8 @@ pub enum ServiceRefused {
     NoQuorum,
     /// No member reaches all data disks, so no view could be activated. This node lacks this one (rule S6).
     NoDisk(u8),
+    /// These members are not heard, so no view could be activated (rule S6).
+    Silent(NodeSet),
     /// An earlier request on this node has not been carried out yet.
     Pending,
     /// The service is frozen.

@@ -5,7 +5,7 @@ use super::context::Context;
 use super::overview::{Overview, may_start};
 use super::rules::{self, Blocked};
 use crate::base::directives::{Directive, Flags, Verb};
-use crate::base::service::{Obstacle, OnStuck, ServiceReport, State};
+use crate::base::service::{Obstacle, OnStuck, Order, ServiceReport, State};
 use crate::base::{NodeId, NodeSet};
 
 /// The order that a service should get.
@@ -48,6 +48,11 @@ pub(super) fn decide(
     if !cx.may_amend && is_stopped_locally(service, overview) {
         return Wish::Stop.into();
     }
+    if owners.count() <= 1
+        && let Some(owner) = kept_owner(service, overview, cx)
+    {
+        return Wish::Run(owner).into();
+    }
     let Some(holder) = owners.first().or(holders.first()) else { return place(service, evicting, overview).into() };
     let is_forced = |node: &NodeId| (report(*node).state, report(*node).on_stuck) == (State::Stuck, OnStuck::Reset);
     if let Some(node) = holders.intersection(cx.resettable).iter().find(is_forced) {
@@ -75,6 +80,16 @@ pub(super) fn decide(
     } else {
         Wish::Run(holder).into()
     }
+}
+
+/// Rule S6: a move takes two plans, and the second one would wait for a silent member. So an order to run stands while
+/// a member is silent, as long as the rules allow it.
+fn kept_owner(service: usize, overview: &Overview<'_>, cx: &Context<'_>) -> Option<NodeId> {
+    let Order::Run(owner) = overview.plan.orders[service] else { return None };
+    if cx.hears_all {
+        return None;
+    }
+    rules::may_run(overview, service, owner).is_ok().then_some(owner)
 }
 
 /// The wish for a service that no member holds. This is the fail-over, and also the first start.

@@ -63,7 +63,7 @@ impl Supervisor {
                 Some(Order::Stop | Order::Keep) => {}
             }
             let has_successor = |give_ups| {
-                service.is_some_and(|service| overview.has_node_with_fewer_failures(service, cx.me, give_ups))
+                cx.hears_all && service.is_some_and(|it| overview.has_node_with_fewer_failures(it, cx.me, give_ups))
             };
             instance.poll(duty, obstacle(instance, system, cx), &has_successor, cx, effects);
             let is_unwanted = service.is_none_or(|service| overview.is_unwanted_on(service, cx.me));

@@ -116,6 +116,8 @@ pub struct Peers {
     all: [Peer; NODES_MAX],
     /// The verdict of the failure detector. It decides whom this node asks and waits for. It proves nothing.
     alive: NodeSet,
+    /// The peers that are alive, and whose echoes come in time. A peer in a tolerated pause is only alive.
+    punctual: NodeSet,
     /// Number of the last heartbeat sent.
     number: u32,
     sent: [Sent; SENT_RING],
@@ -164,6 +166,7 @@ impl Peers {
             me,
             all: [const { Peer::UNKNOWN }; NODES_MAX],
             alive: NodeSet::EMPTY,
+            punctual: NodeSet::EMPTY,
             number: 0,
             sent: [Sent { at_ms: 0, stalled_ms: 0 }; SENT_RING],
             unchanged_since: None,
@@ -227,6 +230,16 @@ impl Peers {
         if alive {
             self.of_mut(node).alive_since_ms = now_ms;
         }
+    }
+
+    /// Those of these nodes that are not heard now, whether or not their silence is tolerated.
+    pub fn silent(&self, nodes: NodeSet) -> NodeSet {
+        nodes.without(self.punctual.intersection(self.alive)).without(NodeSet::of(self.me))
+    }
+
+    /// Records whether a peer's echoes come in time.
+    pub fn set_punctual(&mut self, node: NodeId, is_punctual: bool) {
+        self.punctual.set(node, is_punctual);
     }
 
     /// Sets `Peer::foreign_config`. Returns whether it changed.

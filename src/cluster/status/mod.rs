@@ -9,7 +9,7 @@ use heapless::Vec;
 
 use super::event::SelfFence;
 pub use super::event::{DiskRole, TargetRefusal};
-use super::requests::{GiveUpRefused, LastingAlarms, NeedsReboot, RequestRefused};
+use super::requests::{GiveUpRefused, Impediment, LastingAlarms, NeedsReboot, RequestRefused};
 use super::trace::DrainWait;
 use crate::base::limits::{DATA_DISKS_MAX, KEYS_MAX, NODES_MAX};
 use crate::base::{ConfigStamp, DiskSet, Incarnation, NodeId, NodeSet, Phase, PrKey, Term, View, ViewId};
@@ -53,6 +53,8 @@ pub struct Status {
     pub score: u16,
     /// The first condition that the node is waiting for, if any.
     pub waiting_for: Waiting,
+    /// Why a new view with the present members could not become active.
+    pub impediment: Option<Impediment>,
     /// The alarms that wait for an operator of this node.
     pub alarms: LastingAlarms,
     /// Every configured node.
@@ -79,6 +81,11 @@ impl Status {
     /// The configured nodes that pass the test.
     pub fn nodes_with(&self, test: impl Fn(&NodeStatus) -> bool) -> NodeSet {
         self.nodes.iter().filter(|node| test(node)).map(|node| node.id).collect()
+    }
+
+    /// The members that are not heard now, if this node has quorum.
+    pub fn silent(&self) -> NodeSet {
+        if let Some(Impediment::Silent(nodes)) = self.impediment { nodes } else { NodeSet::EMPTY }
     }
 
     /// The data disk with this index.

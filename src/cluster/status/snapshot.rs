@@ -5,7 +5,7 @@ use crate::base::{NodeId, NodeSet};
 use crate::cluster::cx::{Cx, End};
 use crate::cluster::policy::{Policy, flapping, stalls};
 use crate::cluster::requests::LastingAlarms;
-use crate::cluster::rules::{configs, departure, disk_changes, proof, quorum};
+use crate::cluster::rules::{configs, departure, disk_changes, proof, prospects, quorum};
 use crate::cluster::state::State;
 use crate::cluster::state::disks::DataDisk;
 use crate::cluster::votes;
@@ -41,6 +41,7 @@ pub fn of(cx: &Cx, state: &State, policy: &Policy, flags: NodeFlags, alarms: Las
     let keys = disks
         .iter()
         .flat_map(|disk| disk.keys().iter().take(KEYS_LISTED_MAX / disks.len()).map(|key| (disk.index(), *key)));
+    let members = state.member.joined(cx).map_or(NodeSet::EMPTY, |view| view.members);
     Status {
         node: cx.me(),
         incarnation: cx.incarnation,
@@ -57,6 +58,7 @@ pub fn of(cx: &Cx, state: &State, policy: &Policy, flags: NodeFlags, alarms: Las
         flags,
         score: cx.score.sum,
         waiting_for: waiting::reason(cx, state, policy),
+        impediment: prospects::impediment(cx, state, members),
         alarms,
         nodes: cx.settings.nodes.iter().map(of_node).collect(),
         qdisk: state.qdisk.status(cx, quorum::qdisk_is_adopted(cx, state), now_ms),

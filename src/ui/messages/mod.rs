@@ -3,6 +3,7 @@
 mod disks;
 mod events;
 pub(super) mod health;
+mod impediment;
 pub(crate) mod mounts;
 pub(crate) mod plocks;
 pub(crate) mod services;

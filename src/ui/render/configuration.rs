@@ -5,6 +5,7 @@ use core::fmt::{self, Write};
 use super::super::json::Json;
 use super::super::messages::WithNames;
 use super::super::snapshot::Snapshot;
+use super::super::wrap::Wrap;
 use super::{document, ids};
 use crate::base::{ConfigStamp, NodeSet};
 
@@ -58,6 +59,9 @@ pub fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     writeln!(out, "Configuration {staged} is ready on {}.", WithNames(snapshot, ready))?;
     if missing != NodeSet::EMPTY {
         writeln!(out, "It is still missing on {}.", WithNames(snapshot, missing))?;
+    }
+    if let Some(impediment) = status.impediment {
+        writeln!(Wrap::new(out, 0), "The change waits: {}", WithNames(snapshot, impediment))?;
     }
     Ok(())
 }

@@ -6,6 +6,7 @@ use super::notes;
 use super::row::{Row, rows};
 use crate::base::directives::{Flags, ServiceRequest, Verb};
 use crate::base::{NodeId, NodeSet, ServiceId};
+use crate::cluster::requests::Impediment;
 use crate::cluster::services::ServiceRefused;
 use crate::ui::messages::{Disk, WithNames};
 use crate::ui::request::ServiceCommand;
@@ -61,6 +62,7 @@ pub fn refusal(
             let disk = WithNames(snapshot, Disk(disk));
             writeln!(out, "{disk} does not answer, and no member has all disks. Until then only `service stop` works.")
         }
+        ServiceRefused::Silent(nodes) => writeln!(out, "{}", WithNames(snapshot, Impediment::Silent(nodes))),
         ServiceRefused::Pending => {
             writeln!(out, "the cluster has not agreed on this node's previous request yet. Retry in a moment.")
         }

@@ -57,9 +57,12 @@ pub fn verdict(command: &ServiceCommand, snapshot: &Snapshot<'_>) -> Code {
         Ok(_) if !snapshot.status.quorate => NO_QUORUM,
         Ok(_) => SUCCESS,
         Err(ServiceRefused::NoQuorum) => NO_QUORUM,
-        Err(ServiceRefused::Pending | ServiceRefused::NoDisk(_) | ServiceRefused::Tainted(_)) => {
-            (250, "Temporary failure; try again")
-        }
+        Err(
+            ServiceRefused::Pending
+            | ServiceRefused::NoDisk(_)
+            | ServiceRefused::Silent(_)
+            | ServiceRefused::Tainted(_),
+        ) => (250, "Temporary failure; try again"),
         Err(ServiceRefused::Frozen) => (245, "Failure: Service is frozen"),
         Err(ServiceRefused::Unknown | ServiceRefused::Cannot(_, Obstacle::NotMember)) => NO_NODE,
         Err(ServiceRefused::Cannot(..) | ServiceRefused::NowhereElse) => (241, "Service not runnable"),

@@ -65,3 +65,54 @@ pub(super) fn v7_busy_target_taints_only_after_the_timeout() {
         assert_eq!(world.report_of(node(2), 0).unwrap().tainted, is_tainted);
     }
 }
+
+/// Node 3 stands still, as it has announced.
+fn pause_third(world: &mut World) {
+    world.expect_pause(node(3), 300 * S);
+    wait(world, S);
+    world.pause(node(3), true);
+    wait(world, 5 * S);
+}
+
+/// S6: beside a paused member nothing is stopped that could not start again.
+pub(super) fn s6_paused_member_costs_no_service() {
+    let mut world = shipped(4, true, &[ServiceSpec { restarts: 0, ..web(&[2, 1]) }]);
+    world.power_off(node(4));
+    wait(&mut world, 30 * S);
+    pause_third(&mut world);
+    for verb in [Verb::Restart, Verb::Move] {
+        assert!(!world.request_service(node(1), request(verb, 0)), "{verb:?} is accepted");
+    }
+    world.power_on(node(4), 0);
+    stays(&mut world, 30 * S);
+    // The first start fails too, so the owner holds nothing for a while.
+    world.add_defect(Defect::Fails(Start), set(&[2]), GROUP, 10 * S);
+    world.end_resource(GROUP);
+    wait(&mut world, 60 * S);
+    assert_eq!(world.answering(ADDRESS), set(&[2]));
+    world.resume(node(3));
+    reach(&mut world, "the fourth node has joined", |world| world.all_in(set(&[1, 2, 3, 4])));
+}
+
+/// S6: the owner dies beside a paused member. The new view waits for that member, until an operator fences it.
+pub(super) fn s6_fence_ends_the_wait_for_a_paused_member() {
+    let mut world = shipped(3, true, &[web(&[2, 1])]);
+    pause_third(&mut world);
+    world.power_off(node(2));
+    wait(&mut world, 40 * S);
+    assert!(world.answering(ADDRESS).is_empty(), "not reached: a service that waits");
+    world.request_eviction(node(1), node(3));
+    arrives(&mut world, 1);
+}
+
+/// S6: a node boots while a disk is dead for all. A view with it could not be activated.
+pub(super) fn s6_dead_disk_admits_no_node() {
+    let mut world = running_in(Options { data_disks: 2, ..Options::calm(3, true) }, &[web(&[2, 3])]);
+    world.power_off(node(3));
+    reach(&mut world, "two members", |world| world.all_in(set(&[1, 2])));
+    (1..=3).for_each(|id| world.unplug_disk(node(id), 1, true));
+    wait(&mut world, 10 * S);
+    world.power_on(node(3), 0);
+    wait(&mut world, 40 * S);
+    assert!(world.all_in(set(&[1, 2])));
+}

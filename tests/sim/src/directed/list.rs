@@ -461,6 +461,9 @@ macro_rules! each_directed_scenario {
             v3_planned_stop_stays_planned_when_its_wish_ends,
             v5_stall_of_the_array_restarts_no_daemon,
             v7_busy_target_taints_only_after_the_timeout,
+            s6_paused_member_costs_no_service,
+            s6_fence_ends_the_wait_for_a_paused_member,
+            s6_dead_disk_admits_no_node,
         }
     };
 }

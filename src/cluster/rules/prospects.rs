@@ -1,0 +1,45 @@
+//! Whether a new view could become active now (rule S6). All that changes the view by choice asks first, because a
+//! view that is committed and stays inactive blocks the file systems, and lets no service start.
+//!
+//! Evictions, conflicts, give-ups and views about keys cannot wait, and never ask.
+
+use super::quorum;
+use crate::base::NodeSet;
+use crate::cluster::cx::Cx;
+use crate::cluster::requests::Impediment;
+use crate::cluster::state::State;
+use crate::disk::NodeFlags;
+
+/// Why a view with these members could not become active now; `None` if it could.
+pub fn impediment(cx: &Cx, state: &State, members: NodeSet) -> Option<Impediment> {
+    if !quorum::is_quorate(cx, state) {
+        return Some(Impediment::NoQuorum);
+    }
+    let silent = state.peers.silent(members);
+    if !silent.is_empty() {
+        return Some(Impediment::Silent(silent));
+    }
+    if with_all_disks(cx, state, members).is_empty() {
+        return Some(Impediment::NoDisk(missing_disk(state, members)));
+    }
+    None
+}
+
+/// Those of these nodes that reach all data disks, and so could prove a fence.
+pub fn with_all_disks(cx: &Cx, state: &State, nodes: NodeSet) -> NodeSet {
+    let has_all = |node| match node == cx.me() {
+        true => state.disks.are_usable(),
+        false => state.peers.is_alive(node) && state.peers.of(node).flags().contains(NodeFlags::DATA_OK),
+    };
+    nodes.iter().filter(|node| has_all(*node)).collect()
+}
+
+/// A data disk that this node or one of the members lacks.
+fn missing_disk(state: &State, members: NodeSet) -> u8 {
+    if let Some(disk) = state.disks.iter().find(|disk| !disk.is_usable()) {
+        return disk.index();
+    }
+    let reported = members.iter().find_map(|node| state.peers.of(node).heartbeat?.disks.unreachable.first());
+    // A peer names a disk only when that has failed for a while.
+    reported.map(|disk| disk as u8).or(state.disks.iter().next().map(|disk| disk.index())).unwrap_or(0)
+}

@@ -1,0 +1,31 @@
+//! Why no new view could become active, and the way out.
+
+use core::fmt::{self, Display, Formatter};
+
+use super::services::some_nodes;
+use super::{Disk, WithNames};
+use crate::cluster::requests::Impediment;
+
+/// Ends with a full stop.
+impl Display for WithNames<'_, Impediment> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let WithNames(snapshot, impediment) = *self;
+        match impediment {
+            Impediment::NoQuorum => f.write_str("this node is not in a view with quorum; see `status`."),
+            Impediment::Silent(nodes) => write!(
+                f,
+                "no answer comes from {}, and a change needs all members. Wait until the pause is over, or end the \
+                 wait with `fence {}`.",
+                some_nodes(snapshot, nodes),
+                nodes.first().map_or("", |node| snapshot.name(node))
+            ),
+            Impediment::NoDisk(disk) => write!(
+                f,
+                "{} does not answer, and a change needs a member that has all data disks. Bring the disk back. If \
+                 the disk is lost for good, run `give-up {}`.",
+                WithNames(snapshot, Disk(disk)),
+                disk + 1
+            ),
+        }
+    }
+}
