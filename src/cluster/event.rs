@@ -85,6 +85,9 @@ pub enum Event<'a> {
     Admit(NodeId),
     /// The operator expects this node to be paused at some time within this many ms.
     ExpectPause(u32),
+    /// This node has begun to stop its workload in order to leave, or with false has called that off. The others count
+    /// it as gone when they ask whether they may leave too.
+    IntendToLeave(bool),
     /// This node has to leave. Nothing on the machine can write to the shared disks any more. It leaves even if the
     /// others lose quorum; `Node::may_leave` checks for that in advance.
     Leave,

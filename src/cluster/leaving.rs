@@ -1,15 +1,40 @@
 //! Leaving the cluster: the workload is stopped first, then the other members are asked to remove this node, and then
 //! the agent exits.
 //!
-//! By the time the others are asked, this machine no longer writes to the shared disks. So it may also exit without an
-//! answer, and the others fence it like any node that is silent.
+//! ```text
+//! No -> Closing -> Checking -> Asking -> Gone
+//!  ^-------+----------+
+//! ```
+//!
+//! The request is this node's promise that it writes no more, so there is no way back from `Asking`. The node may then
+//! also exit without an answer, and the others fence it like any node that is silent. Until it exits, it votes.
 
 use core::fmt;
 
+use super::requests::{Impediment, RequestRefused};
+
 /// Time limit for stopping the workload. If it is exceeded, the node stays in the cluster.
 const CLOSE_MS: u64 = 60_000;
-/// Time limit for the answer, in addition to the fence timeout. If it is exceeded, the node leaves anyway.
-const ASK_MS: u64 = 10_000;
+/// A reason to stay that passes by itself, such as a fence that is under way, gets this long.
+const CHECK_MS: u64 = 20_000;
+/// The others keep a node in their view while they need its vote. It lends them that vote for this long, since they
+/// may be unmounting too.
+const ASK_MS: u64 = 120_000;
+/// That time for `Manner::Now`. It lets the others hear the request, so that they record no failure.
+const ASK_NOW_MS: u64 = 1_000;
+/// Without quorum for this long, a node has none to keep. A change of the coordinator is shorter.
+const NO_QUORUM_MS: u64 = 3_000;
+
+/// How much a node that leaves cares for the others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Manner {
+    /// It stays if they could not go on without it.
+    IfHarmless,
+    /// It goes in any case, but votes for a while if they need that.
+    Shutdown,
+    /// It goes at once.
+    Now,
+}
 
 /// Progress of leaving. A pure state machine: it gets the time and observations, and returns the next action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,18 +43,38 @@ pub enum Leaving {
     No,
     /// The workload is being stopped.
     Closing {
-        /// Start time.
-        since_ms: u64,
-        /// Ask the other members to remove this node before it exits.
-        asks: bool,
+        /// The node stays if that has not ended by then.
+        until_ms: u64,
+        /// How it leaves.
+        manner: Manner,
+    },
+    /// The workload has stopped. Much may have failed meanwhile, so the node asks itself again whether it may leave.
+    Checking {
+        /// The node stays if it has had no yes by then.
+        until_ms: u64,
     },
     /// The core has been asked to leave.
     Asking {
-        /// Start time.
-        since_ms: u64,
+        /// The node goes without an answer at this time.
+        until_ms: u64,
+        /// When it last had quorum, or began to ask.
+        quorate_ms: u64,
     },
     /// The node has left.
     Gone,
+}
+
+/// The core's part of the observations (`Node::outlook_of_leave`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Outlook {
+    /// The node is a member, and its gate has opened.
+    pub has_joined: bool,
+    /// It has quorum.
+    pub is_quorate: bool,
+    /// A view without it was committed, or all members have asked to leave.
+    pub may_go: bool,
+    /// Why the others could not go on without it.
+    pub refused: Option<RequestRefused>,
 }
 
 /// The next action.
@@ -40,9 +85,18 @@ pub enum Next {
     /// Ask the core to leave.
     Ask,
     /// The node stays: restart the workload.
-    Stay,
+    Stay(Stay),
     /// The node has left.
     End(End),
+}
+
+/// Why a leave was called off.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stay {
+    /// A service or the workload has not stopped in time.
+    InUse,
+    /// The others could not go on without this node.
+    Needed(RequestRefused),
 }
 
 /// How the node left.
@@ -50,7 +104,7 @@ pub enum Next {
 pub enum End {
     /// A view without this node was committed, or no member has stayed to propose one.
     Left,
-    /// The other members were not asked.
+    /// It had not joined, so there was nobody to ask.
     Unasked,
     /// The other members did not agree in time.
     Unanswered,
@@ -60,40 +114,66 @@ impl fmt::Display for End {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             End::Left => "this node left the cluster",
-            End::Unasked => "this node left without asking the others; they will fence it",
+            End::Unasked => "this node left before it had joined the cluster",
             End::Unanswered => "this node left without an answer from the others; they will fence it",
         })
     }
 }
 
 impl Leaving {
-    /// Starts leaving. With `asks`, the other members are asked to remove this node before it exits. Otherwise they
-    /// fence it.
-    pub fn begin(&mut self, now_ms: u64, asks: bool) {
-        *self = Leaving::Closing { since_ms: now_ms, asks };
+    /// Starts leaving. The services may take until `stopped_ms` to stop. A shutdown also takes over a leave that could
+    /// still be called off.
+    pub fn begin(&mut self, stopped_ms: u64, manner: Manner) {
+        if !matches!(self, Leaving::Asking { .. } | Leaving::Gone) {
+            *self = Leaving::Closing { until_ms: stopped_ms + CLOSE_MS, manner };
+        }
     }
 
-    /// Returns the next action. `closed`: the workload has been stopped. `left`: a view without this node was
-    /// committed, or all members leave.
-    pub fn turn(&mut self, now_ms: u64, closed: bool, left: bool, fence_ms: u64) -> Next {
+    /// Returns the next action. `is_closed`: the services and the workload have stopped.
+    pub fn turn(&mut self, now_ms: u64, is_closed: bool, outlook: Outlook) -> Next {
         match *self {
             Leaving::No | Leaving::Gone => Next::Wait,
-            Leaving::Closing { asks, .. } if closed => {
-                if asks {
-                    *self = Leaving::Asking { since_ms: now_ms };
-                    return Next::Ask;
-                }
-                self.end(End::Unasked)
-            }
-            Leaving::Closing { since_ms, .. } if now_ms >= since_ms + CLOSE_MS => {
-                *self = Leaving::No;
-                Next::Stay
-            }
+            Leaving::Closing { manner, .. } if is_closed => self.closed(now_ms, manner, outlook),
+            Leaving::Closing { until_ms, .. } if now_ms >= until_ms => self.stay(Stay::InUse),
             Leaving::Closing { .. } => Next::Wait,
-            Leaving::Asking { .. } if left => self.end(End::Left),
-            Leaving::Asking { since_ms } if now_ms >= since_ms + ASK_MS + fence_ms => self.end(End::Unanswered),
-            Leaving::Asking { .. } => Next::Wait,
+            Leaving::Checking { until_ms } => match outlook.refused {
+                None if is_closed => self.ask(now_ms, ASK_MS),
+                None => self.stay(Stay::InUse),
+                Some(why) if may_pass(why) && now_ms < until_ms => Next::Wait,
+                Some(why) => self.stay(Stay::Needed(why)),
+            },
+            Leaving::Asking { .. } if outlook.may_go => self.end(End::Left),
+            Leaving::Asking { until_ms, quorate_ms } => {
+                let quorate_ms = if outlook.is_quorate { now_ms } else { quorate_ms };
+                if now_ms >= until_ms.min(quorate_ms + NO_QUORUM_MS) {
+                    return self.end(End::Unanswered);
+                }
+                *self = Leaving::Asking { until_ms, quorate_ms };
+                Next::Wait
+            }
         }
+    }
+
+    fn closed(&mut self, now_ms: u64, manner: Manner, outlook: Outlook) -> Next {
+        match manner {
+            Manner::IfHarmless => {
+                *self = Leaving::Checking { until_ms: now_ms + CHECK_MS };
+                self.turn(now_ms, true, outlook)
+            }
+            Manner::Shutdown | Manner::Now if !outlook.has_joined => self.end(End::Unasked),
+            Manner::Shutdown => self.ask(now_ms, ASK_MS),
+            Manner::Now => self.ask(now_ms, ASK_NOW_MS),
+        }
+    }
+
+    fn ask(&mut self, now_ms: u64, patience_ms: u64) -> Next {
+        *self = Leaving::Asking { until_ms: now_ms + patience_ms, quorate_ms: now_ms };
+        Next::Ask
+    }
+
+    fn stay(&mut self, why: Stay) -> Next {
+        *self = Leaving::No;
+        Next::Stay(why)
     }
 
     fn end(&mut self, end: End) -> Next {
@@ -102,33 +182,52 @@ impl Leaving {
     }
 }
 
+/// Could this reason end within seconds, without an operator?
+const fn may_pass(why: RequestRefused) -> bool {
+    matches!(why, RequestRefused::NotActive | RequestRefused::Impeded(Impediment::Silent(_) | Impediment::NoQuorum))
+}
+
 #[cfg(test)]
 mod tests {
+    use super::Manner::{IfHarmless, Now, Shutdown};
     use super::*;
 
-    #[test]
-    fn a_departure_stops_the_workload_then_asks_then_ends() {
+    const FREE: Outlook = Outlook { has_joined: true, is_quorate: true, may_go: false, refused: None };
+    const VOTES: RequestRefused = RequestRefused::Votes { have: 1, need: 2 };
+    const NEEDED: Outlook = Outlook { refused: Some(VOTES), ..FREE };
+
+    /// The actions of a leave whose workload stops at once, with the second of each.
+    fn actions(manner: Manner, is_closed: bool, outlook: impl Fn(u64) -> Outlook) -> Vec<(u64, Next)> {
         let mut leaving = Leaving::No;
-        assert_eq!(leaving.turn(0, true, false, 10_000), Next::Wait);
-        leaving.begin(1_000, true);
-        assert_eq!(leaving.turn(2_000, false, false, 10_000), Next::Wait);
-        assert_eq!(leaving.turn(3_000, true, false, 10_000), Next::Ask);
-        assert_eq!(leaving.turn(3_500, true, false, 10_000), Next::Wait);
-        assert_eq!(leaving.turn(4_000, true, true, 10_000), Next::End(End::Left));
-        assert_eq!((leaving.turn(5_000, true, true, 10_000), leaving), (Next::Wait, Leaving::Gone));
+        leaving.begin(0, manner);
+        let all = (0..300).map(|second| (second, leaving.turn(second * 1000, is_closed, outlook(second))));
+        all.filter(|(_, next)| *next != Next::Wait).collect()
     }
 
     #[test]
-    fn a_busy_workload_prevents_a_departure_and_a_missing_answer_does_not() {
-        let mut leaving = Leaving::No;
-        leaving.begin(1_000, true);
-        assert_eq!(leaving.turn(60_999, false, false, 10_000), Next::Wait);
-        assert_eq!((leaving.turn(61_000, false, false, 10_000), leaving), (Next::Stay, Leaving::No));
-        leaving.begin(100_000, true);
-        assert_eq!(leaving.turn(100_001, true, false, 10_000), Next::Ask);
-        assert_eq!(leaving.turn(120_000, true, false, 10_000), Next::Wait);
-        assert_eq!(leaving.turn(120_001, true, false, 10_000), Next::End(End::Unanswered));
-        leaving.begin(200_000, false);
-        assert_eq!(leaving.turn(200_001, true, false, 10_000), Next::End(End::Unasked));
+    fn a_leave_ends_with_the_consent_of_the_others() {
+        let consent = |second| Outlook { may_go: second >= 1, ..FREE };
+        for manner in [IfHarmless, Shutdown, Now] {
+            assert_eq!(actions(manner, true, consent), [(0, Next::Ask), (1, Next::End(End::Left))]);
+            assert_eq!(actions(manner, false, consent), [(60, Next::Stay(Stay::InUse))]);
+        }
+    }
+
+    #[test]
+    fn a_needed_node_stays_or_lends_its_vote() {
+        let gives_up = |second| [(0, Next::Ask), (second, Next::End(End::Unanswered))];
+        assert_eq!(actions(IfHarmless, true, |_| NEEDED), [(0, Next::Stay(Stay::Needed(VOTES)))]);
+        assert_eq!(actions(Shutdown, true, |_| NEEDED), gives_up(120));
+        assert_eq!(actions(Shutdown, true, |second| Outlook { is_quorate: second <= 30, ..NEEDED }), gives_up(33));
+        assert_eq!(actions(Now, true, |_| NEEDED), gives_up(1));
+        assert_eq!(actions(Shutdown, true, |_| Outlook { has_joined: false, ..FREE }), [(0, Next::End(End::Unasked))]);
+    }
+
+    #[test]
+    fn a_leave_waits_for_a_fence_that_is_under_way() {
+        let why = RequestRefused::NotActive;
+        let until = |end| move |second| Outlook { refused: (second < end).then_some(why), ..FREE };
+        assert_eq!(actions(IfHarmless, true, until(8))[0], (8, Next::Ask));
+        assert_eq!(actions(IfHarmless, true, until(99)), [(20, Next::Stay(Stay::Needed(why)))]);
     }
 }

@@ -24,6 +24,8 @@ pub enum RequestRefused {
         /// Votes needed.
         need: u32,
     },
+    /// The view without this node could not become active.
+    Impeded(Impediment),
     /// This node is about to leave.
     Leaving,
     /// This node still waits for the eviction of another node, and a heartbeat has room for one request only.

@@ -10,7 +10,7 @@ use super::render;
 use super::reply::{Outcome, outcome, plain, with_value};
 use super::request::{NodeName, Request};
 use super::services::{progress, requests, rgmanager};
-use super::snapshot::{Leaving, Snapshot};
+use super::snapshot::{AgentEvent, Leaving, Snapshot};
 use super::usage::{self, Misuse};
 use super::wrap::Wrap;
 use crate::api::Exit;
@@ -18,6 +18,8 @@ use crate::api::State::{Done, Failed, Waiting};
 use crate::api::socket::head;
 use crate::base::nearest::Meant;
 use crate::base::{ConfigStamp, Key, NodeSet};
+use crate::cluster::leaving::Stay;
+use crate::cluster::requests::RequestRefused;
 use crate::cluster::status::{DiskRole, NodeStatus};
 use crate::config::show;
 use crate::disk::NodeFlags;
@@ -33,6 +35,9 @@ pub fn text(query: &Query, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt:
             requests::refusal(command, why, snapshot, &mut out)
         }
         (Some(Refusal::Disk(why)), _) => writeln!(out, "Nothing was done: {}", WithNames(snapshot, why)),
+        (Some(Refusal::Stays(RequestRefused::Impeded(why))), _) => {
+            writeln!(out, "Nothing was done: {} `leave now` leaves anyway.", WithNames(snapshot, why))
+        }
         (Some(refusal), _) => writeln!(out, "Nothing was done: {refusal}"),
         _ if matches!(query, Query::May(_)) => writeln!(out, "{}", Consequences(*request, snapshot)),
         _ => writeln!(out, "{}", request.accepted()),
@@ -248,8 +253,14 @@ fn left(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
     match snapshot.agent.leaving {
         Some(Leaving::Gone) => Ok(Done),
         Some(leaving) => outcome(Waiting, leaving, out),
-        None => outcome(Failed, "this node stays in the cluster: the workload did not stop in time; see `events`", out),
+        None => outcome(Failed, format_args!("this node stays in the cluster: {}", WithNames(snapshot, last_stay(snapshot))), out),
     }
+}
+
+fn last_stay(snapshot: &Snapshot<'_>) -> Stay {
+    let mut events = snapshot.traces.iter().rev();
+    let last = events.find_map(|entry| if let AgentEvent::Stayed(why) = entry.what { Some(why) } else { None });
+    last.unwrap_or(Stay::InUse)
 }
 
 fn events_since(number: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {

@@ -31,7 +31,7 @@ impl Level {
             (_, AgentEvent::Health(troubles)) if *troubles != Troubles::NONE => Level::Warning,
             (_, AgentEvent::Fenced(gone)) if gone.reason != DepartureReason::Left => Level::Warning,
             (_, AgentEvent::Heuristics(Note::Down { .. } | Note::Hung { .. })) => Level::Warning,
-            (_, AgentEvent::MountRefused(..) | AgentEvent::Plock(_)) => Level::Warning,
+            (_, AgentEvent::MountRefused(..) | AgentEvent::Plock(_) | AgentEvent::Stayed(_)) => Level::Warning,
             (
                 _,
                 AgentEvent::Core(
@@ -80,6 +80,7 @@ pub fn kind_of(what: &AgentEvent) -> Option<(Kind, Option<NodeId>)> {
         | AgentEvent::MountRefused(..)
         | AgentEvent::OutputLine(..)
         | AgentEvent::Requested(_)
+        | AgentEvent::Stayed(_)
         | AgentEvent::Applied(_)
         | AgentEvent::Plock(_) => {
             return None;

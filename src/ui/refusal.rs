@@ -10,6 +10,7 @@ use super::services::requests;
 use super::services::row::rows;
 use super::snapshot::Snapshot;
 use crate::base::{NodeId, NodeSet};
+use crate::cluster::leaving::Stay;
 use crate::cluster::requests::{GiveUpRefused, RequestRefused};
 use crate::cluster::services::ServiceRefused;
 use crate::cluster::status::NodeStatus;
@@ -71,13 +72,29 @@ pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
         Request::Leave | Request::LeaveNow if snapshot.agent.leaving.is_some() => {
             Some(Refusal::Core(RequestRefused::Leaving))
         }
-        Request::Leave => core(status.node).map(if is_alone(snapshot) { |_| Refusal::Alone } else { Refusal::Stays }),
+        Request::Leave => core(status.node).map(|why| stays(why, snapshot)),
         // The agent exits after leaving, which would drop any pending eviction that it requested.
-        Request::LeaveNow | Request::Reboot | Request::Poweroff => {
+        Request::LeaveNow | Request::LeaveForShutdown | Request::Reboot | Request::Poweroff => {
             core(status.node).filter(|why| matches!(why, RequestRefused::Pending(_))).map(Refusal::Core)
         }
         Request::ExpectPause(_) | Request::Apply(_) | Request::Dismiss => None,
         Request::Service(command) => requests::check(&command, snapshot).err().map(Refusal::Service),
+    }
+}
+
+/// Why this node may not leave.
+fn stays(why: RequestRefused, snapshot: &Snapshot<'_>) -> Refusal {
+    if is_alone(snapshot) { Refusal::Alone } else { Refusal::Stays(why) }
+}
+
+/// Ends with a full stop.
+impl Display for WithNames<'_, Stay> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self.1 {
+            Stay::InUse => f.write_str("a service or the workload did not stop in time; see `services` and the log."),
+            Stay::Needed(RequestRefused::Impeded(impediment)) => WithNames(self.0, impediment).fmt(f),
+            Stay::Needed(why) => stays(why, self.0).fmt(f),
+        }
     }
 }
 
@@ -132,10 +149,10 @@ impl Display for Consequences<'_> {
                  longer.",
                 node(name)
             ),
-            Request::Leave | Request::LeaveNow => {
+            Request::Leave | Request::LeaveNow | Request::LeaveForShutdown => {
                 let then = match request {
                     _ if alone => ", which ends with it",
-                    Request::LeaveNow => ", even if the others lose quorum",
+                    Request::LeaveNow | Request::LeaveForShutdown => ", even if the others lose quorum",
                     _ => "",
                 };
                 let needs_reboot = reboot_reason(snapshot.status.needs_reboot, snapshot.agent.disks).is_some();
@@ -160,7 +177,7 @@ impl Display for Consequences<'_> {
             }
         }?;
         match &request {
-            Request::Leave | Request::LeaveNow | Request::Reboot | Request::Poweroff => {
+            Request::Leave | Request::LeaveNow | Request::LeaveForShutdown | Request::Reboot | Request::Poweroff => {
                 requests::evacuation(snapshot.status.node, "will be stopped and STAY DOWN: it is frozen", snapshot, f)
             }
             _ => Ok(()),
@@ -196,7 +213,12 @@ fn shutdown(request: Request, snapshot: &Snapshot<'_>, f: &mut Formatter<'_>) ->
     };
     write!(f, "This node stops its workload, unmounts what it mounted, and leaves the cluster. Then {then}.")?;
     match refusal(Request::Leave, snapshot) {
-        Some(Refusal::Stays(RequestRefused::Votes { .. })) => f.write_str(" THE OTHER NODES LOSE QUORUM."),
+        Some(Refusal::Stays(RequestRefused::Votes { .. })) => {
+            f.write_str(" THE OTHER NODES LOSE QUORUM, so this node first waits up to two minutes for them to leave.")
+        }
+        Some(Refusal::Stays(RequestRefused::Impeded(impediment))) => {
+            write!(f, " THE OTHER NODES ARE BLOCKED afterwards: {}", WithNames(snapshot, impediment))
+        }
         _ => Ok(()),
     }
 }
@@ -287,6 +309,7 @@ impl Display for Refusal {
                     "without that node the others have {}, need {need}, and would stop. Start another node first.",
                     Count(*have as usize, "vote")
                 ),
+                RequestRefused::Impeded(_) => f.write_str("the other nodes could not go on; see `status`."),
                 RequestRefused::Leaving => f.write_str("this node is already leaving."),
                 RequestRefused::Pending(node) => write!(
                     f,

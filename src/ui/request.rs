@@ -163,10 +163,12 @@ pub enum Request {
     Dismiss,
     /// Tolerate any pause of this node within this many seconds.
     ExpectPause(u32),
-    /// Leave the cluster if the other members keep quorum.
+    /// Leave the cluster if the other members can go on.
     Leave,
     /// Leave the cluster even if the other members lose quorum.
     LeaveNow,
+    /// Leave the cluster in any case, but vote for up to two minutes if the other members need that.
+    LeaveForShutdown,
     /// Switch the cluster to the configuration in this file.
     Apply(ApplyCommand),
     /// Leave the cluster, then restart this machine.
@@ -203,6 +205,7 @@ impl Request {
             ("config", Some("apply"), Some(file)) => ApplyCommand::parse(file, rest).map(Request::Apply),
             ("leave", None, None) => Some(Request::Leave),
             ("leave", Some("now" | "--now"), None) => Some(Request::LeaveNow),
+            ("leave", Some("--shutdown"), None) => Some(Request::LeaveForShutdown),
             ("reboot", None, None) => Some(Request::Reboot),
             ("reboot", Some("now" | "--now"), None) => Some(Request::Reset),
             ("poweroff", None, None) => Some(Request::Poweroff),
@@ -221,7 +224,9 @@ impl Request {
             Request::Dismiss => "Dismissed on this node. `status` shows the alarms that remain.",
             Request::ExpectPause(0) => "The announcement has ended.",
             Request::ExpectPause(_) => "Announced to the other nodes; `status` shows the time that is left.",
-            Request::Leave | Request::LeaveNow => "This node is leaving; `status` shows the progress.",
+            Request::Leave | Request::LeaveNow | Request::LeaveForShutdown => {
+                "This node is leaving; `status` shows the progress."
+            }
             Request::Apply(_) => "Reading the file. The result is shown on the consoles and by `config status`.",
             Request::Service(_) => "Accepted. `services` shows the result.",
             Request::Reboot | Request::Poweroff => "Shutting down; `status` shows the progress.",
@@ -243,6 +248,7 @@ impl Display for Request {
             Request::ExpectPause(seconds) => write!(f, "expect-pause {seconds}s"),
             Request::Leave => f.write_str("leave"),
             Request::LeaveNow => f.write_str("leave now"),
+            Request::LeaveForShutdown => f.write_str("leave --shutdown"),
             Request::Apply(command) => command.fmt(f),
             Request::Service(command) => command.fmt(f),
             Request::Reboot => f.write_str("reboot"),

@@ -180,7 +180,7 @@ impl Leaving {
     pub const fn of(leaving: leaving::Leaving) -> Option<Leaving> {
         match leaving {
             leaving::Leaving::No => None,
-            leaving::Leaving::Closing { .. } => Some(Leaving::Closing),
+            leaving::Leaving::Closing { .. } | leaving::Leaving::Checking { .. } => Some(Leaving::Closing),
             leaving::Leaving::Asking { .. } => Some(Leaving::Asking),
             leaving::Leaving::Gone => Some(Leaving::Gone),
         }
@@ -389,6 +389,8 @@ pub enum AgentEvent {
     Unfenced(LockspaceName, DeviceNode),
     /// An operator's request was accepted.
     Requested(Request),
+    /// A leave was called off.
+    Stayed(leaving::Stay),
     /// An operator's configuration was accepted.
     Applied(ConfigStamp),
     /// Frames of the given node are refused.

@@ -261,6 +261,8 @@ pub struct Heartbeat {
     pub lockspaces: u32,
     /// The eviction that the sender requests. It names the sender itself if the sender is leaving the cluster.
     pub eviction_request: Option<EvictionRequest>,
+    /// The sender is stopping its workload in order to leave, or has done so.
+    pub intends_to_leave: bool,
     /// The fenced nodes whose keys the sender has seen come back. It may have removed them before any other node read.
     pub returned_keys: NodeSet,
     /// The state of the sender's data disks, and its part in their changes.

@@ -2,6 +2,7 @@
 
 use crate::base::NodeId;
 use crate::base::directives::ServiceRequest;
+use crate::cluster::leaving::Manner;
 use crate::ui::Snapshot;
 use crate::ui::disk_changes::find_disk;
 use crate::ui::refusal::refusal;
@@ -20,8 +21,7 @@ pub enum Command {
     ExpectPause {
         ms: u32,
     },
-    Leave,
-    LeaveNow,
+    Leave(Manner),
     Apply(ApplyCommand),
     ShutDown(Shutdown),
     Reset,
@@ -47,8 +47,9 @@ pub fn resolve(request: Request, snapshot: &Snapshot<'_>) -> Option<Command> {
         Request::Admit(name) => Command::Admit(snapshot.find(&name)?),
         Request::Dismiss => Command::Dismiss,
         Request::ExpectPause(seconds) => Command::ExpectPause { ms: seconds * 1000 },
-        Request::Leave => Command::Leave,
-        Request::LeaveNow => Command::LeaveNow,
+        Request::Leave => Command::Leave(Manner::IfHarmless),
+        Request::LeaveNow => Command::Leave(Manner::Now),
+        Request::LeaveForShutdown => Command::Leave(Manner::Shutdown),
         Request::Apply(command) => Command::Apply(command),
         Request::Reboot => Command::ShutDown(Shutdown::Reboot),
         Request::Poweroff => Command::ShutDown(Shutdown::Poweroff),

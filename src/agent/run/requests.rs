@@ -6,8 +6,9 @@ use crate::agent::machine::Machine;
 use crate::agent::operator::command::Command;
 use crate::agent::workload::gate;
 use crate::cluster::event::Event;
-use crate::cluster::leaving::{End, Leaving, Next};
+use crate::cluster::leaving::{End, Leaving, Manner, Next, Stay};
 use crate::drv::os::{process, reset};
+use crate::ui::AgentEvent;
 use crate::ui::disk_changes::reboot_reason;
 
 /// How long the process waits for hooks after the node has left.
@@ -31,44 +32,54 @@ impl Agent {
         }
     }
 
-    fn begin_leaving(&mut self, now_ms: u64, asks: bool) {
+    fn begin_leaving(&mut self, now_ms: u64, manner: Manner) {
+        if self.leaving == Leaving::No {
+            self.step(Event::IntendToLeave(true));
+        }
         // The time limit of the workload begins after that of the services.
-        self.leaving.begin(now_ms + self.node.services_stop_ms(), asks);
+        self.leaving.begin(now_ms + self.node.services_stop_ms(), manner);
         self.close_workload(now_ms);
     }
 
     /// Executes the next step of leaving.
     pub(super) fn leave_further(&mut self, now_ms: u64) {
-        if self.leaving == Leaving::No && self.shutdown.take().is_some() {
-            log::error!("the machine stays up; `reboot now` on its console resets it");
+        if matches!(self.leaving, Leaving::No | Leaving::Gone) {
+            return;
         }
         self.close_workload(now_ms);
-        let Machine { workload, lockspaces, has_left, .. } = &mut *self.machine;
-        let closed = workload.is_closing()
+        let Machine { workload, lockspaces, .. } = &*self.machine;
+        let is_closed = workload.is_closing()
             && workload.is_closed()
             && lockspaces.as_ref().is_none_or(|lockspaces| lockspaces.states().is_empty());
-        let fence_ms = u64::from(self.cluster.timing.fence_timeout_ms);
-        match self.leaving.turn(now_ms, closed, *has_left || self.node.all_leave(), fence_ms) {
+        match self.leaving.turn(now_ms, is_closed, self.node.outlook_of_leave()) {
             Next::Wait => {}
             Next::Ask => {
                 self.count_writes();
                 self.step(Event::Leave);
             }
-            Next::Stay if !workload.is_closing() => {
-                log::error!("this node stays in the cluster, because a service did not stop in time; see `services`");
-            }
-            Next::Stay => {
-                for entry in lockspaces.iter().flat_map(|lockspaces| lockspaces.states()) {
-                    log::error!(
-                        "lockspace {} is still in use; unmount its file system, or run /usr/lib/quorate/stop-volumes",
-                        entry.name
-                    );
-                }
-                log::error!("this node stays in the cluster, because the workload did not stop in time");
-                workload.reopen(now_ms);
-            }
+            Next::Stay(why) => self.stay(now_ms, why),
             Next::End(end) => self.end(now_ms, end),
         }
+    }
+
+    /// Calls the leave off, and starts again what it has stopped.
+    fn stay(&mut self, now_ms: u64, why: Stay) {
+        self.step(Event::IntendToLeave(false));
+        self.event_log.record(now_ms, AgentEvent::Stayed(why));
+        if self.shutdown.take().is_some() {
+            log::error!("the machine stays up; `reboot now` on its console resets it");
+        }
+        let Machine { workload, lockspaces, .. } = &mut *self.machine;
+        if !workload.is_closing() {
+            return;
+        }
+        for entry in lockspaces.iter().flat_map(|lockspaces| lockspaces.states()) {
+            log::error!(
+                "lockspace {} is still in use; unmount its file system, or run /usr/lib/quorate/stop-volumes",
+                entry.name
+            );
+        }
+        workload.reopen(now_ms);
     }
 
     /// Saves the kernel's counters, by which the next agent sees whether this machine has written since.
@@ -128,13 +139,12 @@ impl Agent {
                 self.fit_watchdog(now_ms);
                 self.step(Event::ExpectPause(ms));
             }
-            Command::Leave | Command::LeaveNow => self.begin_leaving(now_ms, command == Command::Leave),
+            Command::Leave(manner) => self.begin_leaving(now_ms, manner),
             Command::ShutDown(shutdown) => {
                 self.shutdown = Some(shutdown);
                 match self.leaving {
-                    Leaving::No => self.begin_leaving(now_ms, self.node.may_leave().is_ok()),
                     Leaving::Gone => self.ended_ms = Some(now_ms),
-                    Leaving::Closing { .. } | Leaving::Asking { .. } => {}
+                    _ => self.begin_leaving(now_ms, Manner::Shutdown),
                 }
             }
             Command::Apply(command) => {

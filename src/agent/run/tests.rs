@@ -67,13 +67,13 @@ fn work_that_is_due_does_not_keep_the_loop_from_sleeping() {
 fn a_node_does_not_leave_while_its_kernel_has_a_lockspace() {
     let mut agent = Lone::start("leave");
     agent.lockspaces().fake_mount(true);
-    agent.carry_out(0, Command::LeaveNow);
+    agent.carry_out(0, Command::Leave(crate::cluster::leaving::Manner::Now));
     agent.leave_further(1);
     assert!(matches!(agent.leaving, Leaving::Closing { .. }));
     agent.leave_further(1_000_000);
     assert!(agent.leaving == Leaving::No && !agent.machine.workload.is_closing());
     agent.lockspaces().fake_mount(false);
-    agent.carry_out(1_000_000, Command::LeaveNow);
+    agent.carry_out(1_000_000, Command::Leave(crate::cluster::leaving::Manner::Now));
     agent.leave_further(1_000_001);
     assert_eq!(agent.leaving, Leaving::Gone);
 }

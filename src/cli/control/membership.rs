@@ -154,6 +154,9 @@ pub struct LeaveCommand {
     /// leave even if the others lose quorum, or cannot be asked
     #[argh(switch)]
     pub now: bool,
+    /// like --now, but first vote for up to two minutes while the others need that
+    #[argh(switch)]
+    pub shutdown: bool,
     /// refuse unless a new agent can join without a reboot, so also while a data disk is in use
     #[argh(switch)]
     pub to_restart: bool,
@@ -238,7 +241,11 @@ impl LeaveCommand {
         let _claims = restarting.as_ref().map(|status| prepare_restart(agent, status)).transpose()?;
         // Nobody loses quorum with a node that is alone, or not a member.
         let is_alone = restarting.is_some_and(|status| status.nodes <= 1 || status.stage == "joining");
-        let request = if self.now || is_alone { Request::LeaveNow } else { Request::Leave };
+        let request = match (self.now || is_alone, self.shutdown) {
+            (true, _) => Request::LeaveNow,
+            (false, true) => Request::LeaveForShutdown,
+            (false, false) => Request::Leave,
+        };
         if self.dry_run {
             return show_consequences(agent, request);
         }

@@ -191,6 +191,7 @@ fn leave(socket: Option<&str>, options: &Options<'_>) -> ExitCode {
             yes: true,
             dry_run: false,
             now,
+            shutdown: false,
             timeout: timeout_s,
             socket: socket.map(str::to_owned),
         }

@@ -6,7 +6,9 @@ use super::Node;
 use crate::base::directives::ServiceRequest;
 use crate::base::limits::LOCKSPACES_MAX;
 use crate::base::{ConfigStamp, DiskSet, Incarnation, NodeId, ServiceId, View};
+use crate::cluster::cx::End;
 use crate::cluster::event::{Settings, Withdrawals};
+use crate::cluster::leaving::Outlook;
 use crate::cluster::lockspaces::{LockspaceStatus, WaitingFor};
 use crate::cluster::policy::{flapping, outage, plan};
 use crate::cluster::requests::{Departure, NeedsReboot, RequestRefused};
@@ -93,7 +95,7 @@ impl Node {
         self.policy.requests.may_fence(&self.cx, &self.state, node)
     }
 
-    /// May this node leave now, so that the remaining members keep quorum?
+    /// May this node leave now, so that the remaining members can go on?
     ///
     /// # Errors
     /// The reason why not.
@@ -104,6 +106,16 @@ impl Node {
     /// True if this node and all other members have asked to leave, so that no answer will come.
     pub fn all_leave(&self) -> bool {
         departure::all_leave(&self.cx, &self.state)
+    }
+
+    /// The observations for `Leaving::turn`.
+    pub fn outlook_of_leave(&self) -> Outlook {
+        Outlook {
+            has_joined: self.state.member.gate_is_open(),
+            is_quorate: quorum::is_quorate(&self.cx, &self.state),
+            may_go: matches!(self.cx.ended, Some(End::Left(_))) || self.all_leave(),
+            refused: self.may_leave().err(),
+        }
     }
 
     /// May an operator confirm on this node that the machine of `node` is off? Returns the incarnation that this

@@ -121,6 +121,7 @@ impl Node {
             Event::Reads(reads) => self.cx.reads = reads,
             Event::Uplink(uplink) => self.cx.uplink = uplink,
             Event::Fence(node) => self.policy.requests.request_fence(&self.cx, &self.state, node, step),
+            Event::IntendToLeave(intends) => self.intend_to_leave(intends, step),
             Event::Leave => self.begin_to_leave(step),
             Event::ConfirmOff(node) => self.confirm_off(node, step),
             Event::GiveUp(disk) => self.give_up_disk(disk.into(), step),

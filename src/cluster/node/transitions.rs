@@ -25,6 +25,12 @@ impl Node {
         }
     }
 
+    /// Tells the others whether this node means to leave.
+    pub(super) fn intend_to_leave(&mut self, intends: bool, step: &mut Step<'_>) {
+        self.state.member.set_intent_to_leave(intends.then_some(self.state.peers.next_number()));
+        step.heartbeat_now = true;
+    }
+
     /// Nothing on this machine can write to the shared disks any more. From now on this node begins no command to a
     /// data disk. The other members remove its key.
     pub(super) fn begin_to_leave(&mut self, step: &mut Step<'_>) {

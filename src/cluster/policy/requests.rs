@@ -9,7 +9,7 @@ use super::stalls::Stalls;
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::cx::Cx;
 use crate::cluster::requests::RequestRefused;
-use crate::cluster::rules::{departure, quorum};
+use crate::cluster::rules::{departure, prospects, quorum};
 use crate::cluster::state::State;
 use crate::cluster::step::Step;
 use crate::cluster::trace::Trace;
@@ -66,6 +66,10 @@ impl Requests {
         let (have, need) = (quorum::votes_without(cx, state, view, NodeSet::of(node)), cx.quorum());
         if have < need {
             return Err(RequestRefused::Votes { have, need });
+        }
+        // A fence does not ask this: it may be what ends the impediment.
+        if node == cx.me() {
+            prospects::may_leave(cx, state, view)?;
         }
         Ok(EvictionRequest { node, incarnation: view.incarnations.of(node) })
     }

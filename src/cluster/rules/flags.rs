@@ -86,6 +86,7 @@ pub fn heartbeat(cx: &Cx, state: &State, flags: NodeFlags) -> Heartbeat {
         staged: state.configs.staged_stamp(),
         lockspaces: 0,
         eviction_request: None,
+        intends_to_leave: state.member.intent_to_leave().is_some(),
         returned_keys: NodeSet::EMPTY,
         disks: disk_changes::own_report(cx, state),
     }

@@ -4,9 +4,9 @@
 //! Evictions, conflicts, give-ups and views about keys cannot wait, and never ask.
 
 use super::quorum;
-use crate::base::NodeSet;
+use crate::base::{NodeId, NodeSet, View};
 use crate::cluster::cx::Cx;
-use crate::cluster::requests::Impediment;
+use crate::cluster::requests::{Impediment, RequestRefused};
 use crate::cluster::state::State;
 use crate::disk::NodeFlags;
 
@@ -23,6 +23,33 @@ pub fn impediment(cx: &Cx, state: &State, members: NodeSet) -> Option<Impediment
         return Some(Impediment::NoDisk(missing_disk(state, members)));
     }
     None
+}
+
+/// Could the other members go on without this node, and without all that mean to leave too?
+///
+/// Of two nodes that begin to leave at the same moment, at least one learns of the other before it gets a yes: it waits
+/// until all members have echoed its intent, and each echo comes with that of its sender.
+pub fn may_leave(cx: &Cx, state: &State, view: &View) -> Result<(), RequestRefused> {
+    let others = view.members.without(NodeSet::of(cx.me()));
+    let heartbeat_of = |node: &NodeId| state.peers.of(*node).heartbeat;
+    let staying: NodeSet = others.iter().filter(|it| !heartbeat_of(it).is_some_and(|it| it.intends_to_leave)).collect();
+    if let Some(impediment) = impediment(cx, state, staying)
+        && !staying.is_empty()
+    {
+        return Err(RequestRefused::Impeded(impediment));
+    }
+    // A member without its disks may have to be fenced, which needs a quorum without that member.
+    let sound = with_all_disks(cx, state, staying).iter().filter(|it| !state.peers.of(*it).is_blocking()).collect();
+    let have = quorum::votes_without(cx, state, view, view.members.without(sound));
+    if have < cx.quorum() {
+        return Err(RequestRefused::Votes { have, need: cx.quorum() });
+    }
+    let Some(number) = state.member.intent_to_leave() else { return Ok(()) };
+    let unaware: NodeSet = staying.iter().filter(|it| heartbeat_of(it).is_none_or(|it| it.echo < number)).collect();
+    if !unaware.is_empty() {
+        return Err(RequestRefused::Impeded(Impediment::Silent(unaware)));
+    }
+    Ok(())
 }
 
 /// Those of these nodes that reach all data disks, and so could prove a fence.

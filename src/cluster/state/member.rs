@@ -28,6 +28,8 @@ pub struct Member {
     excluding_base: Option<ViewId>,
     /// Nothing on this machine can write to the shared disks any more, and the node waits for a view without it.
     leaves: bool,
+    /// The number of the first heartbeat which says that this node means to leave; `None` if it does not.
+    intent_to_leave: Option<u32>,
     /// Per node, the latest incarnation that an operator has confirmed dead. Covers all earlier ones too.
     confirmed_off: Incarnations,
     /// Whether this node had quorum when it last looked, to log changes.
@@ -71,6 +73,7 @@ impl Member {
             exclusion: None,
             excluding_base: None,
             leaves: false,
+            intent_to_leave: None,
             confirmed_off: Incarnations::NONE,
             was_quorate: false,
         }
@@ -255,6 +258,15 @@ impl Member {
     /// Is this node leaving the cluster?
     pub fn is_leaving(&self) -> bool {
         self.leaves
+    }
+
+    /// The number of the first heartbeat which says that this node means to leave; `None` if it does not.
+    pub fn intent_to_leave(&self) -> Option<u32> {
+        self.intent_to_leave
+    }
+
+    pub fn set_intent_to_leave(&mut self, first_heartbeat: Option<u32>) {
+        self.intent_to_leave = first_heartbeat;
     }
 
     /// This node leaves from now on. False if it did already.

@@ -264,6 +264,11 @@ impl Peers {
         self.unchanged_since.insert(first.unwrap_or(*heartbeat)).number
     }
 
+    /// The number of the next heartbeat.
+    pub fn next_number(&self) -> u32 {
+        self.number + 1
+    }
+
     /// When the last heartbeat was sent.
     pub fn last_sent_ms(&self) -> u64 {
         self.sent[self.number as usize % SENT_RING].at_ms

@@ -131,6 +131,7 @@ impl Display for WithNames<'_, AgentEvent> {
             ),
             AgentEvent::Unfenced(name, device) => write!(f, "ALARM: {}.", Unfenced(name, device)),
             AgentEvent::Requested(request) => write!(f, "An operator requested `{request}`."),
+            AgentEvent::Stayed(why) => write!(f, "This node stays in the cluster: {}", WithNames(self.0, why)),
             AgentEvent::Applied(config) => write!(f, "An operator requested `config apply` of configuration {config}."),
             AgentEvent::Mismatch(node, why) => write!(f, "ALARM: {}.", WithNames(self.0, (node, why))),
             AgentEvent::OutputLine(service, line) => write!(f, "Service {}: {line}", WithNames(self.0, service)),

@@ -126,6 +126,7 @@ pub fn heartbeat(input: &mut Input<'_>) -> Heartbeat {
         staged: ConfigStamp::NONE,
         lockspaces: (input.peek() & 7).into(),
         eviction_request: input.flag().then(|| EvictionRequest { node: node(input), incarnation: incarnation(input) }),
+        intends_to_leave: false,
         returned_keys: NodeSet::EMPTY,
         disks: disk_report(input),
     }

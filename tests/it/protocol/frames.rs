@@ -69,6 +69,7 @@ fn heartbeat() -> Message {
         staged: ConfigStamp { version: 8, digest: 0x8765_4321 },
         lockspaces: 3,
         eviction_request: Some(EvictionRequest { node: node(3), incarnation: Incarnation(70) }),
+        intends_to_leave: false,
         returned_keys: NodeSet::EMPTY,
         disks: DiskReport {
             unreachable: DiskSet(1),
@@ -260,6 +261,7 @@ fn the_largest_messages_fit() {
             staged: ConfigStamp { version: u32::MAX, digest: u32::MAX },
             lockspaces: u32::MAX,
             eviction_request: Some(EvictionRequest { node: node(64), incarnation: Incarnation(u32::MAX) }),
+            intends_to_leave: false,
             returned_keys: NodeSet(u64::MAX),
             disks: DiskReport {
                 unreachable: DiskSet::ALL,

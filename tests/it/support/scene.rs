@@ -126,6 +126,7 @@ pub fn active() -> Status {
         flags: NodeFlags::WARM,
         score: 2,
         waiting_for: Waiting::Nothing,
+        impediment: None,
         alarms: Default::default(),
         nodes,
         keys: keys.iter().map(|key| (0, *key)).collect(),

@@ -51,6 +51,8 @@ kinds! {
     "dismiss" = Event::Dismiss,
     "admit" = Event::Admit(_),
     "expect pause" = Event::ExpectPause(_),
+    "intent to leave" = Event::IntendToLeave(true),
+    "leave called off" = Event::IntendToLeave(false),
     "leave" = Event::Leave,
     "score" = Event::Score(_),
     "uplink" = Event::Uplink(_),

@@ -83,6 +83,7 @@ impl Host {
             staged,
             lockspaces: 0,
             eviction_request: None,
+            intends_to_leave: false,
             returned_keys: NodeSet::EMPTY,
             disks: Default::default(),
         });

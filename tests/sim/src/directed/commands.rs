@@ -2,6 +2,7 @@
 
 use quorate::base::directives::{Flags, Verb};
 use quorate::base::service::Operation::{Start, Stop};
+use quorate::cluster::leaving::Manner;
 use quorate::cluster::services::spec::ServiceSpec;
 use quorate::config::TIMING;
 
@@ -115,4 +116,62 @@ pub(super) fn s6_dead_disk_admits_no_node() {
     world.power_on(node(3), 0);
     wait(&mut world, 40 * S);
     assert!(world.all_in(set(&[1, 2])));
+}
+
+/// S6: a peer dies while the owner stops its service in order to leave. The owner stays, and the service runs.
+pub(super) fn s6_leave_asks_again_when_the_workload_has_stopped() {
+    for (nodes, qdisk) in [(3, false), (2, true)] {
+        let mut world = shipped(nodes, qdisk, &[web(&[2])]);
+        [GROUP, MOUNT, DAEMON].into_iter().for_each(|it| world.add_defect(Defect::Slow, set(&[2]), it, 10 * S));
+        assert!(world.type_leave(node(2), Manner::IfHarmless, false));
+        wait(&mut world, 500 * MS);
+        world.power_off(node(1));
+        reach(&mut world, "the leave has ended", |world| !world.is_leaving(node(2)));
+        assert_eq!(world.counters.left + world.counters.left_without_consent, 0);
+        arrives(&mut world, 2);
+    }
+}
+
+/// S6: two of three nodes begin to leave at the same moment. They must not both go.
+pub(super) fn s6_two_leaves_at_once_keep_the_quorum() {
+    let (mut world, leader, others) = all_in(Options { timing: TIMING, ..Options::calm(3, false) });
+    wait(&mut world, 3 * S);
+    world.delay_frames(100 * MS);
+    for leaver in &others {
+        assert!(world.type_leave(*leaver, Manner::IfHarmless, false));
+    }
+    wait(&mut world, 150 * S);
+    assert!(world.status_of(leader).unwrap().quorate && world.counters.left_without_consent == 0);
+}
+
+/// S6: a leave is refused if the view without the node could not become active.
+pub(super) fn s6_leave_is_refused_beside_a_dead_disk_or_a_pause() {
+    let world = running_in(Options { data_disks: 2, ..Options::calm(3, true) }, &[web(&[2, 1])]);
+    let faults: [fn(&mut World); 2] = [pause_third, |world| (1..=3).for_each(|id| world.unplug_disk(node(id), 1, true))];
+    for fault in faults {
+        let mut world = world.clone();
+        fault(&mut world);
+        wait(&mut world, 10 * S);
+        assert!(!world.type_leave(node(2), Manner::IfHarmless, false));
+    }
+}
+
+/// All nodes shut down, each in turn 30 s after the others. It can still unmount, and then all are gone within 10 s.
+pub(super) fn l1_shutdown_of_all_keeps_the_quorum_for_the_slowest() {
+    for (nodes, qdisk) in [(2, true), (3, true), (3, false), (5, true), (5, false)] {
+        let (world, ..) = all_in(Options { timing: TIMING, lockspaces: 1, ..Options::calm(nodes, qdisk) });
+        for slow in (1..=nodes).map(node) {
+            let mut world = world.clone();
+            wait(&mut world, 5 * S);
+            for id in (1..=nodes).map(node) {
+                world.keep_off(id);
+                assert!(id == slow || world.type_leave(id, Manner::Shutdown, false));
+            }
+            wait(&mut world, 30 * S);
+            assert!(world.type_leave(slow, Manner::Shutdown, false));
+            wait(&mut world, 10 * S);
+            assert!((1..=nodes).all(|id| !world.is_on(node(id))), "{nodes} nodes, of which {slow} is slow");
+            assert!(world.counters.self_fences.is_empty());
+        }
+    }
 }

@@ -464,6 +464,10 @@ macro_rules! each_directed_scenario {
             s6_paused_member_costs_no_service,
             s6_fence_ends_the_wait_for_a_paused_member,
             s6_dead_disk_admits_no_node,
+            s6_leave_asks_again_when_the_workload_has_stopped,
+            s6_two_leaves_at_once_keep_the_quorum,
+            s6_leave_is_refused_beside_a_dead_disk_or_a_pause,
+            l1_shutdown_of_all_keeps_the_quorum_for_the_slowest,
         }
     };
 }

@@ -242,7 +242,7 @@ impl World {
         }
         if then.marked && !then.gate_open {
             // The agent was leaving, and its deadline for that is part of the snapshot.
-            self.queue.push(self.now, Due::Leave { node, boot: then.boot, since: self.now });
+            self.queue.push(self.now, Due::Leave { node, boot: then.boot });
         }
         self.machines[node] = then;
         self.start_applications(node);

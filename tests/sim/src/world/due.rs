@@ -57,7 +57,7 @@ pub(super) enum Due {
     /// Restore a machine to its state at this time.
     Restore(Box<(Micros, Machine)>),
     /// Check whether a node that leaves has finished, or has waited too long.
-    Leave { node: usize, boot: u32, since: Micros },
+    Leave { node: usize, boot: u32 },
     /// A node is paused for this long, as announced.
     Pause { node: usize, length: Micros },
     /// An operator looks for nodes that wait for an `ack`.
@@ -149,7 +149,7 @@ impl World {
             Due::Snapshot { node, back } if self.faults_on => self.take_snapshot(node, back),
             Due::Restore(snapshot) if self.faults_on => self.restore_snapshot(snapshot.0, snapshot.1),
             Due::Snapshot { .. } | Due::Restore(_) => {}
-            Due::Leave { node, boot, since } => self.poll_departure(node, boot, since),
+            Due::Leave { node, boot } => self.poll_departure(node, boot),
             Due::Pause { node, length } if self.faults_on => self.pause_as_announced(node, length),
             Due::RollBack(disk, state) if self.faults_on => self.roll_back_target(disk, *state),
             Due::Pause { .. } | Due::RollBack(..) => {}

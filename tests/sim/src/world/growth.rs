@@ -6,6 +6,7 @@
 use quorate::base::{DiskSet, Incarnation, NodeId, NodeSet};
 use quorate::cluster::Settings;
 use quorate::cluster::event::{DiskList, DiskRole};
+use quorate::cluster::leaving::{Leaving, Manner};
 use quorate::cluster::status::Hindrance;
 
 use super::machine::{Input, Kernel, Power, Volumes};
@@ -107,6 +108,7 @@ impl World {
         }
         (machine.marked, machine.asked_to_leave, machine.restarts) = (false, false, false);
         (machine.kernel, machine.volumes, machine.word) = (Kernel::default(), Volumes::default(), None);
+        machine.leaving = Leaving::No;
         machine.host.forget_agent();
         self.checker.incarnation_ended(machine.incarnation_id());
         machine.incarnation = Incarnation::NONE;
@@ -230,6 +232,6 @@ impl World {
 
     /// The node leaves, and its agent starts again.
     pub fn leave_to_restart(&mut self, node: NodeId) {
-        self.stop_workload(node.index(), true);
+        assert!(self.type_leave(node, Manner::Shutdown, true), "{node} cannot leave");
     }
 }

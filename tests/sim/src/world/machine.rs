@@ -8,6 +8,7 @@ use quorate::base::service::Outcome;
 use quorate::base::trace::Ring;
 use quorate::base::{DiskSet, Incarnation, LockspaceError, LockspaceName, NodeId, Phase, Roster, Term, ViewId};
 use quorate::cluster::event::{Grade, Op, Reads, Score, System, Uplink};
+use quorate::cluster::leaving::Leaving;
 use quorate::cluster::status::Status;
 use quorate::cluster::trace::Trace;
 use quorate::cluster::{Action, Node, Settings};
@@ -35,6 +36,7 @@ pub(super) enum Input {
     Score(Score),
     Uplink(Uplink),
     Fence(NodeId),
+    IntendToLeave(bool),
     Leave,
     ConfirmOff(NodeId),
     GiveUp(u8),
@@ -90,6 +92,7 @@ pub(super) struct Machine {
     pub logged: u64,
     pub log: Ring<Trace>,
     pub gate_open: bool,
+    pub leaving: Leaving,
     /// The agent was told that nothing on this machine can write any more.
     pub asked_to_leave: bool,
     /// The gate has opened in this boot.
@@ -215,6 +218,7 @@ impl Machine {
             log: Ring::new(),
             gate_open: false,
             marked: false,
+            leaving: Leaving::No,
             asked_to_leave: false,
             reads: Reads::default(),
             wrong_disk: None,
@@ -264,6 +268,7 @@ impl World {
         machine.todo.clear();
         machine.inbox.clear();
         machine.gate_open = false;
+        machine.leaving = Leaving::No;
         let kernel = std::mem::take(&mut machine.kernel);
         machine.host = Host::default();
         let (boot, who) = (machine.boot, machine.incarnation_id());

@@ -1,13 +1,14 @@
 //! Operator actions: fencing a node, announcing a pause, confirming that a machine is off, and letting a node leave.
 
-use quorate::base::ViewId;
+use quorate::base::{NodeId, ViewId};
+use quorate::cluster::leaving::{Leaving, Manner, Next, Stay};
 
 use super::machine::{Input, Power};
 use super::{Due, World, node_id};
 use crate::queue::{MS, Micros, S};
 
-/// An agent exits after this time even if the other nodes have not consented to its departure.
-const LEAVE_TIMEOUT: Micros = 15 * S;
+/// All leaves have ended this long before the faults do.
+const LEAVES_END: Micros = 5 * S;
 /// Requests expire within this time. None is made so late that it would still be valid when all faults are healed.
 const LAST_ORDER: Micros = 31 * S;
 
@@ -61,53 +62,79 @@ impl World {
             || self.multipath.has_jobs_of(node)
     }
 
-    /// The agent first stops the workload.
+    /// An operator types `leave`, or shuts the machine down.
     pub(super) fn begin_departure(&mut self, node: usize) {
-        let machine = &self.machines[node];
-        let may = machine.node.as_ref().is_some_and(|core| core.may_leave().is_ok());
-        if machine.power != Power::On || !machine.gate_open || !may || self.now + LAST_ORDER >= self.options.faults_for
-        {
+        if self.now + LAST_ORDER >= self.options.faults_for {
             return;
         }
         let restarts = self.growth_rng.below(4) != 0;
-        self.stop_workload(node, restarts);
+        let manner = self.growth_rng.pick(&[Manner::IfHarmless, Manner::IfHarmless, Manner::Shutdown, Manner::Now]);
+        self.type_leave(node_id(node), manner, restarts);
     }
 
-    /// `restarts`: an agent starts again after the leave, if it may.
-    pub(super) fn stop_workload(&mut self, node: usize, restarts: bool) {
-        let machine = &mut self.machines[node];
-        (machine.gate_open, machine.restarts) = (false, restarts);
+    /// Returns whether the node begins to leave. `restarts`: an agent starts again after the leave, if it may.
+    pub fn type_leave(&mut self, node: NodeId, manner: Manner, restarts: bool) -> bool {
+        let machine = &mut self.machines[node.index()];
+        let Some(core) = &machine.node else { return false };
+        let is_refused = manner == Manner::IfHarmless && core.may_leave().is_err();
+        if machine.power != Power::On || !machine.gate_open || is_refused {
+            return false;
+        }
+        machine.leaving.begin(machine.clock.ms(self.now) + core.services_stop_ms(), manner);
+        machine.gate_open = false;
+        machine.restarts = restarts;
         let boot = machine.boot;
-        self.shut_down(node_id(node));
-        self.log(|| format!("n{}: stops its workload in order to leave", node + 1));
-        self.queue.push(self.now + 20 * MS, Due::Leave { node, boot, since: self.now });
+        self.shut_down(node);
+        self.log(|| format!("{node}: stops its workload in order to leave ({manner:?})"));
+        self.give(node.index(), boot, Input::IntendToLeave(true));
+        self.queue.push(self.now + 20 * MS, Due::Leave { node: node.index(), boot });
+        true
     }
 
-    /// Checks whether everything that could write has ended.
-    pub(super) fn poll_departure(&mut self, node: usize, boot: u32, since: Micros) {
+    /// Has the node begun to leave, and neither left nor called that off?
+    pub fn is_leaving(&self, node: NodeId) -> bool {
+        self.machines[node.index()].leaving != Leaving::No
+    }
+
+    /// A turn of the agent's own state machine.
+    pub(super) fn poll_departure(&mut self, node: usize, boot: u32) {
         let machine = &self.machines[node];
-        if machine.boot != boot || machine.node.is_none() {
+        if machine.boot != boot || machine.leaving == Leaving::No {
             return;
         }
-        if self.now >= since + LEAVE_TIMEOUT && machine.power == Power::On {
-            self.counters.left_without_consent += 1;
-            return self.restart_or_kill(node, "leaves without consent");
-        }
-        self.queue.push(self.now + 50 * MS, Due::Leave { node, boot, since });
-        if self.machines[node].power != Power::On || self.machines[node].asked_to_leave {
+        self.queue.push(self.now + 50 * MS, Due::Leave { node, boot });
+        if machine.power != Power::On {
             return;
+        }
+        // A leave can take minutes. It must not outlast the faults, or the run would end in its middle.
+        if self.faults_on && self.now + LEAVES_END >= self.options.faults_for {
+            return self.kill(node, "reset by an impatient operator");
         }
         self.unmount_all(node);
-        let writes =
-            self.writes.values().any(|flight| flight.is_awaited_by(node)) || !self.services_are_stopped(node_id(node));
+        let writes = self.writes.values().any(|flight| flight.is_awaited_by(node));
+        let is_closed = !writes && self.services_are_stopped(node_id(node));
         let machine = &mut self.machines[node];
-        if !writes && machine.kernel.lockspaces.is_empty() {
-            machine.asked_to_leave = true;
-            if machine.restarts && self.options.spare_disks > 0 && self.growth_rng.below(4) == 0 {
-                return self.restart_or_kill(node, "leaves at once, as `leave now` does");
+        let Some(core) = &machine.node else { return };
+        let is_closed = is_closed && machine.kernel.lockspaces.is_empty();
+        match machine.leaving.turn(machine.clock.ms(self.now), is_closed, core.outlook_of_leave()) {
+            Next::Wait => {}
+            Next::Ask => {
+                machine.asked_to_leave = true;
+                self.give(node, boot, Input::Leave);
             }
-            self.give(node, boot, Input::Leave);
+            Next::Stay(why) => self.stay(node, why),
+            Next::End(end) => {
+                self.counters.left_without_consent += 1;
+                self.restart_or_kill(node, &end.to_string());
+            }
         }
+    }
+
+    fn stay(&mut self, node: usize, why: Stay) {
+        self.log(|| format!("n{}: stays ({why:?})", node + 1));
+        self.machines[node].gate_open = true;
+        self.call_off_shutdown(node_id(node));
+        self.give(node, self.machines[node].boot, Input::IntendToLeave(false));
     }
 
     pub(super) fn left(&mut self, node: usize, view: ViewId) {

@@ -66,6 +66,7 @@ impl World {
                 staged: self.settings.stamp(),
                 lockspaces: u32::MAX,
                 eviction_request: None,
+                intends_to_leave: false,
                 returned_keys: NodeSet::EMPTY,
                 disks: Default::default(),
             }),

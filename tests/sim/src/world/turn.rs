@@ -101,6 +101,7 @@ impl World {
             Input::Score(score) => Event::Score(*score),
             Input::Uplink(uplink) => Event::Uplink(*uplink),
             Input::Fence(victim) => Event::Fence(*victim),
+            Input::IntendToLeave(intends) => Event::IntendToLeave(*intends),
             Input::Leave => Event::Leave,
             Input::ConfirmOff(victim) => Event::ConfirmOff(*victim),
             Input::ExpectPause(ms) => Event::ExpectPause(*ms),
