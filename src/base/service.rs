@@ -334,6 +334,8 @@ pub struct ServiceReport {
     pub state: State,
     /// A start or a stop is in flight. In the state `Unknown` it is the stop of an outdated service in its way.
     pub busy: bool,
+    /// In the state `Running`: a resource has passed no check since its start, its failure, or an operator's request.
+    pub awaits_check: bool,
     /// Why the node could not start it now. The owner reports this too, and keeps the service until it is moved.
     pub obstacle: Option<Obstacle>,
     /// The last failed start, check or stop, until the service has run for `restart_window_ms`, here or elsewhere, or

@@ -12,6 +12,7 @@ use crate::disk::NodeFlags;
 /// The grace time of a fault. It covers a command that is repeated, and a path that comes a moment after the others.
 const BRIEF_MS: u64 = 5_000;
 /// The grace time of what is tried several times before it counts as working, as heuristics are after a boot.
+/// It is also that of a service whose owner is paused.
 const RETRIED_MS: u64 = 30_000;
 /// The grace time of a service that waits for a place or is tried again, and of a node until it is admitted.
 const START_MS: u64 = 120_000;
@@ -118,6 +119,7 @@ fn grace_while_down_ms(service: &ServiceStatus<'_>) -> Option<u64> {
         Condition::Running => None,
         Condition::Unchecked | Condition::Stuck | Condition::Conflict | Condition::Failed => Some(BRIEF_MS),
         _ if !service.is_enabled() => None,
+        Condition::Silent => Some(RETRIED_MS),
         // The time limits of its resources watch over a first attempt, and end it with a failure.
         Condition::Starting | Condition::Stopping if service.failed_on().is_empty() => Some(PLANNED_MS),
         _ => Some(START_MS),

@@ -31,7 +31,7 @@ pub fn of_service(request: ServiceRequest, service: &ServiceStatus<'_>) -> Progr
     match request.verb {
         verb if service.has(Flags::FROZEN) != (verb == Verb::Freeze) => Failed,
         Verb::Freeze => done_if(service.nodes_with(|report| report.busy).is_empty()),
-        Verb::Thaw => Done,
+        Verb::Thaw => done_if(of_start(service, None) != Waiting),
         Verb::Stop if !service.has(Flags::STOPPED) || stays_stuck(service) => Failed,
         Verb::Stop => done_if(service.nodes_with(|report| report.state != State::Stopped).is_empty()),
         _ if service.has(Flags::PINNED) && of_start(service, None) == Waiting => Waiting,

@@ -10,11 +10,13 @@ use crate::cluster::services::{Overview, StuckNotReset, TaintedNotReset};
 /// The state of a service in the whole cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Condition {
-    /// Its owner has started all resources.
+    /// Its owner is heard, and has started and checked all resources.
     Running,
+    /// Its owner is not heard, as in an announced pause.
+    Silent,
     /// It was started, and is not checked, because one of its disks does not answer.
     Unchecked,
-    /// Its owner is starting it.
+    /// Its owner is starting it, or has not checked it since.
     Starting,
     /// Its owner is stopping it.
     Stopping,
@@ -28,7 +30,8 @@ pub enum Condition {
     Stopped,
     /// It should run, and has no owner yet.
     Waiting,
-    /// It should run, and has failed on every node that may run it. One of them may keep its earlier resources.
+    /// It should run, and has failed on every node that may run it. One of them may keep its earlier resources. Or its
+    /// owner has lost the link of an address.
     Failed,
     /// This node has no quorum, and does not hold it.
     Unknown,
@@ -39,6 +42,7 @@ impl Condition {
     pub const fn as_str(self) -> &'static str {
         match self {
             Condition::Running => "running",
+            Condition::Silent => "silent",
             Condition::Unchecked => "no-disk",
             Condition::Starting => "starting",
             Condition::Stopping => "stopping",
@@ -215,10 +219,8 @@ impl<'a> ServiceStatus<'a> {
             None if self.current().is_none() => Condition::Unknown,
             _ if !self.stuck().is_empty() => Condition::Stuck,
             _ if self.is_doubled() || self.has(Flags::CONFLICT) => Condition::Conflict,
-            Some(State::Running) if self.owner().and_then(|it| self.report(it).lost_disk()).is_some() => {
-                Condition::Unchecked
-            }
-            Some(State::Running) => Condition::Running,
+            Some(_) if self.holders().is_subset(self.status.silent()) => Condition::Silent,
+            Some(State::Running) => self.condition_after_start(),
             Some(State::Starting) if self.owner().is_some_and(|it| self.report(it).is_partly_up()) => Condition::Failed,
             Some(State::Starting) => Condition::Starting,
             Some(State::Found) => Condition::Found,
@@ -227,6 +229,19 @@ impl<'a> ServiceStatus<'a> {
             None if self.next().is_none() && self.nodes_in(State::Stopped).iter().any(has_failed) => Condition::Failed,
             None => Condition::Waiting,
         }
+    }
+
+    /// "Running" is an observation: that all resources were started does not suffice.
+    fn condition_after_start(&self) -> Condition {
+        let report = self.holders().first().map(|node| self.report(node)).unwrap_or_default();
+        if report.lost_disk().is_some() {
+            return Condition::Unchecked;
+        }
+        // Nothing checks a frozen service.
+        if !report.awaits_check || self.has(Flags::FROZEN) {
+            return Condition::Running;
+        }
+        if matches!(report.obstacle, Some(Obstacle::Failed(_))) { Condition::Failed } else { Condition::Starting }
     }
 
     /// Would the other members lose quorum without this one?

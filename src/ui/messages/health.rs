@@ -11,7 +11,7 @@ use crate::cluster::status::DiskRole;
 use crate::config::check::EXAMPLE_KEY;
 use crate::health::{Reason, Trouble};
 use crate::ui::services::notes;
-use crate::ui::services::row::{Row, rows};
+use crate::ui::services::row::{Condition, Row, rows};
 use crate::ui::snapshot::Snapshot;
 
 type Emit<'a> = &'a mut dyn FnMut(Arguments<'_>) -> fmt::Result;
@@ -33,6 +33,10 @@ pub fn clause(snapshot: &Snapshot<'_>, reason: Reason, f: &mut Formatter<'_>) ->
         Trouble::NodeOffline => write!(f, "{nodes} are offline"),
         Trouble::PeerDisk | Trouble::QuorumDisk | Trouble::OldCopy => write!(f, "{meaning} on {nodes}"),
         Trouble::HeartbeatPath | Trouble::Network | Trouble::Score => write!(f, "{meaning} on {nodes}"),
+        Trouble::ViewNotActive => {
+            f.write_str(meaning)?;
+            end_of_pause(snapshot, f)
+        }
         Trouble::DataDisk => write!(f, "{disk} does not work"),
         Trouble::DiskChange => match status.disk(reason.index()).map(|disk| disk.role) {
             Some(DiskRole::Pending) => write!(f, "{disk} is not in use yet"),
@@ -60,11 +64,21 @@ pub fn clause(snapshot: &Snapshot<'_>, reason: Reason, f: &mut Formatter<'_>) ->
     }
 }
 
+/// Names the command that ends the wait for a silent member, if there is one.
+fn end_of_pause(snapshot: &Snapshot<'_>, f: &mut Formatter<'_>) -> fmt::Result {
+    let Some(node) = snapshot.status.silent().first() else { return Ok(()) };
+    write!(f, " and waits for {0} (`quorate fence {0}` ends the wait)", snapshot.name(node))
+}
+
 fn service_clause(row: &Row<'_>, reason: Reason, f: &mut Formatter<'_>) -> fmt::Result {
     let name = row.name();
     let nodes = some_nodes(row.snapshot, reason.nodes());
     match reason.trouble {
-        Trouble::ServiceDown => write!(f, "service {name} is not running ({})", row.condition().as_str()),
+        Trouble::ServiceDown => {
+            write!(f, "service {name} is not running ({})", row.condition().as_str())?;
+            let waits = matches!(row.condition(), Condition::Silent | Condition::Waiting);
+            if waits { end_of_pause(row.snapshot, f) } else { Ok(()) }
+        }
         Trouble::ServiceFault => {
             write!(f, "service {name} has failed recently on {}", some_nodes(row.snapshot, row.failed_on()))
         }

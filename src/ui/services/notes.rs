@@ -47,6 +47,8 @@ pub fn write(row: &Row<'_>, out: &mut dyn Write) -> fmt::Result {
 pub fn each(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     match row.condition() {
         Condition::Unknown => return Ok(()),
+        Condition::Silent => silent(row, emit)?,
+        Condition::Failed if !row.nodes_in(State::Running).is_empty() => held(row, emit)?,
         Condition::Failed if let Some(node) = row.owner() => emit(format_args!(
             "only partly up: {} keeps the resources before the one that fails. The next try may move them, so \
              `service freeze {}` before a repair. Then thaw and start it.",
@@ -61,6 +63,15 @@ pub fn each(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     error_mark(row, emit)?;
     strays(row, emit)?;
     directive(row, emit)
+}
+
+/// The last report of a node that is not heard says nothing about the present.
+fn silent(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
+    let owner = row.holders().first().map_or("", |node| row.snapshot.name(node));
+    emit(format_args!(
+        "no answer comes from {owner}. No other node starts the service while that pause is tolerated. If {owner} has \
+         failed, `fence {owner}` ends the wait."
+    ))
 }
 
 /// An ext4 that works, although a kernel has met an error in it.
@@ -148,6 +159,8 @@ fn waiting(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     let (snapshot, unsure) = (row.snapshot, row.nodes_in(State::Unknown));
     if row.has(Flags::FROZEN) || !row.tainted().is_empty() {
         Ok(())
+    } else if let Some(node) = snapshot.status.silent().first().map(|node| snapshot.name(node)) {
+        emit(format_args!("waiting for {node}, from which no answer comes. `fence {node}` ends the wait."))
     } else if snapshot.status.stage != Stage::Active {
         emit(format_args!("waiting for the view to be activated; see `status`."))
     } else if !unsure.is_empty() {

@@ -29,7 +29,7 @@ pub const DOWN: [Code; 4] = [STOPPED, FAILED, RECOVERABLE, DISABLED];
 pub const fn state(condition: Condition) -> Code {
     match condition {
         Condition::Starting => (111, "starting"),
-        Condition::Running | Condition::Unchecked => (112, "started"),
+        Condition::Running | Condition::Silent | Condition::Unchecked => (112, "started"),
         Condition::Stopping => (113, "stopping"),
         Condition::Waiting | Condition::Unknown => STOPPED,
         Condition::Stuck | Condition::Found | Condition::Conflict => FAILED,

@@ -112,6 +112,7 @@ fn service_report(input: &mut Input<'_>) -> ServiceReport {
         was_here: input.flag(),
         was_well: input.flag(),
         overdue: input.flag().then(|| input.u8()),
+        awaits_check: input.peek() & 0x20 != 0,
         error_mark: (input.peek() & 0x40 != 0).then(|| input.peek()),
         finding: input.flag().then(|| Finding {
             resource: input.u8(),

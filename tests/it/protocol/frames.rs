@@ -141,6 +141,7 @@ fn services() -> Message {
         tainted: true,
         state: State::Stuck,
         busy: true,
+        awaits_check: true,
         obstacle: Some(Obstacle::Failed(failure)),
         failure: Some(failure),
         give_ups: 3,

@@ -142,6 +142,8 @@ pub(super) struct Instance {
     held: ResourceSet,
     /// The resources that are started.
     started: ResourceSet,
+    /// See `ServiceReport::awaits_check`.
+    unverified: ResourceSet,
     /// The resources whose last operation was a check that found a mark of errors.
     error_marks: ResourceSet,
     stopping: Stopping,
@@ -170,6 +172,7 @@ impl Instance {
             since_ms: 0,
             held: ResourceSet::EMPTY,
             started: ResourceSet::EMPTY,
+            unverified: ResourceSet::EMPTY,
             error_marks: ResourceSet::EMPTY,
             stopping: Stopping::default(),
             in_flight: None,
@@ -220,6 +223,7 @@ impl Instance {
         ServiceReport {
             state: if probing { State::Unknown } else { self.state },
             busy: self.is_busy(),
+            awaits_check: self.state == State::Running && !self.unverified.is_empty(),
             obstacle: node_obstacle.or(self.stopped_here.then_some(Obstacle::StoppedHere)).or(failed),
             failure: self.history.last,
             give_ups: self.history.give_ups,
@@ -343,6 +347,11 @@ impl Instance {
             (self.history, self.has_swept) = Default::default();
             self.probes.restart();
             self.in_flight.take_if(|in_flight| in_flight.operation.only_reads());
+            // The command reports only what is observed after its request.
+            if self.state == State::Running {
+                self.unverified = self.spec.all().without(self.spec.requirements());
+                self.due_ms = [0; RESOURCES_MAX];
+            }
         }
         self.leave_to_operator(request.force);
         match request.verb {

@@ -11,6 +11,8 @@ use crate::cluster::trace::ServiceEvent;
 const STOP_RETRY_MS: u64 = 1_000;
 /// That pause while a view may call the stop off. The second attempt begins with SIGKILL.
 const PIN_WAIT_MS: u64 = 5_000;
+/// The first check follows a start after this time at the latest. A daemon that rejects its files has ended by then.
+const FIRST_CHECK_MS: u64 = 2_000;
 /// The agent has ended an operation this long after its time limit, unless it makes progress.
 const OVERDUE_MS: u64 = 2_000;
 
@@ -128,8 +130,13 @@ impl Instance {
         match (operation, failure) {
             (Operation::Probe, Some(_)) if excused => {}
             (Operation::Probe, _) => self.probed(outcome, cx, effects),
-            (Operation::Start, None) => self.started.set(index, true),
+            (Operation::Start, None) => {
+                self.started.set(index, true);
+                self.unverified.set(index, true);
+                self.due_ms[index] = self.due_ms[index].min(cx.now_ms + FIRST_CHECK_MS);
+            }
             (Operation::Check, None) => {
+                self.unverified.set(index, false);
                 self.untried.set(index, false);
                 self.unfit.take_if(|unfit| unfit.resource == resource);
                 self.history.last.take_if(|last| last.resource == resource && last.fault.is_of_upgrade());
@@ -178,6 +185,10 @@ impl Instance {
             effects.log(ServiceEvent::Failed(self.spec.id, cx.me, failure));
         }
         let is_required = self.spec.requirements().contains(failure.resource.into());
+        // A service may do without a unit that it requires, so that is no reason to call it down.
+        if !is_required {
+            self.unverified.set(failure.resource.into(), true);
+        }
         let history = &mut self.history;
         history.last = Some(failure);
         if cx.now_ms >= history.window_end_ms {
