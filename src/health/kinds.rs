@@ -137,9 +137,11 @@ impl Reason {
         Reason { service: Some(index), ..self.of(index) }
     }
 
-    /// Does it count for the verdict? `lasting`: see `Onsets::lasting`.
+    /// Does it count for the verdict? `lasting`: see `Onsets::lasting`, which is renewed only once a second.
     pub fn counts(self, lasting: &Subjects) -> bool {
-        self.trouble.severity() != Severity::Notice && lasting.has(self)
+        // Whoever asks a node without quorum must not hear "ok". That grace time only holds the page back.
+        let counts_at_once = self.grace_ms == 0 || self.trouble == Trouble::NoQuorum;
+        self.trouble.severity() != Severity::Notice && (counts_at_once || lasting.has(self))
     }
 
     /// The subjects, if they are nodes.
@@ -176,6 +178,19 @@ impl Subjects {
     /// Is any subject of the reason among them?
     pub const fn has(&self, reason: Reason) -> bool {
         self.0[reason.trouble as usize] & reason.subjects != 0
+    }
+
+    /// Those that are not among the others.
+    pub(super) fn without(&self, others: &Subjects) -> Subjects {
+        Subjects(core::array::from_fn(|kind| self.0[kind] & !others.0[kind]))
+    }
+
+    /// Each kind with each of its subjects.
+    pub(super) fn iter(self) -> impl Iterator<Item = (Trouble, usize)> {
+        self.troubles().iter().flat_map(move |trouble| {
+            let reason = Reason { subjects: self.0[trouble as usize], ..trouble.after(0) };
+            reason.each().map(move |(index, _)| (trouble, index))
+        })
     }
 
     /// The kinds that have a subject.

@@ -1,21 +1,42 @@
 //! The only memory of the health: which reasons have outlasted their grace times.
 
-use super::assess::assess;
+use super::assess::{PLANNED_MS, assess};
 use super::facts::Facts;
-use super::kinds::{Severity, Subjects, Trouble};
+use super::kinds::{Reason, Severity, Subjects, Trouble};
 
-/// Knows for how long each subject has had each kind of trouble without a break.
+/// A fault that returns within this time goes on where it has ended. So one that keeps ending within its grace time,
+/// such as a crash loop, comes to count too.
+const RELAPSE_MS: u64 = 60_000;
+
+/// The last time that one subject has had one kind of trouble.
+#[derive(Debug, Clone, Copy)]
+struct Spell {
+    /// The sum of the times for which it was present.
+    lasted_ms: u32,
+    /// When it was last seen, in seconds, which halves the table.
+    seen_s: u32,
+}
+
+/// Knows for how long each subject has had each kind of trouble.
 #[derive(Debug, Clone)]
 pub struct Onsets {
-    /// Valid for the subjects in `present`.
-    since_ms: [[u64; u64::BITS as usize]; Trouble::ALL.len()],
+    spells: [[Spell; u64::BITS as usize]; Trouble::ALL.len()],
     present: Subjects,
+    /// Those that are present for planned work. Ten reboots in a row are no fault, so their times are not added up.
+    planned: Subjects,
     lasting: Subjects,
+    updated_ms: u64,
 }
 
 impl Onsets {
     /// Before the first look.
-    pub const NONE: Onsets = Onsets { since_ms: [[0; _]; _], present: Subjects::NONE, lasting: Subjects::NONE };
+    pub const NONE: Onsets = Onsets {
+        spells: [[Spell { lasted_ms: 0, seen_s: 0 }; _]; _],
+        present: Subjects::NONE,
+        planned: Subjects::NONE,
+        lasting: Subjects::NONE,
+        updated_ms: 0,
+    };
 
     /// The subjects that have outlasted a grace time. One stays so until its trouble is gone, even if the grace time
     /// grows, as it does when a node that has failed is booting again.
@@ -25,22 +46,69 @@ impl Onsets {
 
     /// Takes a look at the facts.
     pub fn update(&mut self, facts: &Facts<'_>, now_ms: u64) {
-        let (mut present, mut lasting) = (Subjects::NONE, Subjects::NONE);
-        assess(facts, &mut |reason| {
+        self.take(now_ms, |emit| assess(facts, emit));
+    }
+
+    fn take(&mut self, now_ms: u64, reasons: impl FnOnce(&mut dyn FnMut(Reason))) {
+        let (mut present, mut planned, mut lasting) = (Subjects::NONE, Subjects::NONE, Subjects::NONE);
+        let passed_ms = u32::try_from(now_ms - self.updated_ms).unwrap_or(u32::MAX);
+        let now_s = (now_ms / 1000) as u32;
+        reasons(&mut |reason| {
             if reason.trouble.severity() == Severity::Notice {
                 return;
             }
             for (index, one) in reason.each() {
-                let since_ms = &mut self.since_ms[reason.trouble as usize][index];
-                if !self.present.has(one) {
-                    *since_ms = now_ms;
+                let spell = &mut self.spells[reason.trouble as usize][index];
+                if !self.present.has(one) && u64::from(now_s - spell.seen_s) * 1000 > RELAPSE_MS {
+                    spell.lasted_ms = 0;
                 }
+                // Two services can name one node, whose time must count once.
+                if self.present.has(one) && !present.has(one) {
+                    spell.lasted_ms = spell.lasted_ms.saturating_add(passed_ms);
+                }
+                spell.seen_s = now_s;
                 present.insert(one);
-                if self.lasting.has(one) || now_ms >= *since_ms + reason.grace_ms {
+                if reason.grace_ms >= PLANNED_MS {
+                    planned.insert(one);
+                }
+                if self.lasting.has(one) || u64::from(spell.lasted_ms) >= reason.grace_ms {
                     lasting.insert(one);
                 }
             }
         });
-        (self.present, self.lasting) = (present, lasting);
+        // One that has counted begins anew too, or each relapse would page at once.
+        for (trouble, index) in self.planned.without(&present).iter().chain(self.lasting.without(&present).iter()) {
+            self.spells[trouble as usize][index].lasted_ms = 0;
+        }
+        self.present = present;
+        self.planned = planned;
+        self.lasting = lasting;
+        self.updated_ms = now_ms;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The first second in which a trouble counts that is present for `on_s` of every `period_s`.
+    fn counts_at(grace_ms: u64, on_s: u64, period_s: u64) -> Option<u64> {
+        let mut onsets = Onsets::NONE;
+        (0..3600).find(|second| {
+            onsets.take(second * 1000, |emit| {
+                if second % period_s < on_s {
+                    emit(Trouble::ServiceDown.after(grace_ms));
+                }
+            });
+            onsets.lasting() != Subjects::NONE
+        })
+    }
+
+    #[test]
+    fn the_times_of_a_fault_add_up_while_it_keeps_returning() {
+        assert_eq!(counts_at(5_000, 100, 100), Some(5));
+        assert_eq!(counts_at(5_000, 3, 10), Some(21));
+        assert_eq!(counts_at(5_000, 3, 100), None);
+        assert_eq!(counts_at(PLANNED_MS, 100, 110), None);
     }
 }

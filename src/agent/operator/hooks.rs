@@ -23,9 +23,9 @@ use crate::cluster::trace::{ServiceEvent, Trace};
 use crate::config::hook::{Kind, Kinds};
 use crate::config::{Cluster, Hook};
 use crate::drv::os::{clock, program};
-use crate::health::{Severity, Subjects};
+use crate::health::{Severity, Subjects, assess};
 use crate::heuristics::{Outcome, Output};
-use crate::ui::health::Verdict;
+use crate::ui::health::{Verdict, counted, facts};
 use crate::ui::level::kind_of;
 use crate::ui::messages::WithNames;
 use crate::ui::render::sentence;
@@ -75,7 +75,7 @@ impl Notification {
             view,
             members: snapshot.members(),
             clock_s: snapshot.agent.clock.unix_ms(snapshot.agent.now_ms).unwrap_or(0) / 1000,
-            health: snapshot.agent.lasting.troubles().severity(),
+            health: counted(snapshot).troubles().severity(),
             text: Text::new(),
         };
         if let Some(service) = service {
@@ -259,6 +259,10 @@ impl Hooks {
     /// present state and no outdated one.
     pub fn on_health(&mut self, snapshot: &Snapshot<'_>) {
         let (lasting, now_ms) = (snapshot.agent.lasting, snapshot.agent.now_ms);
+        // An all-clear would be premature.
+        if lasting == Subjects::NONE && has_critical_reason(snapshot) {
+            return;
+        }
         for hook in self.hooks.iter_mut().filter(|hook| hook.on.has(Kind::Health) && hook.is_idle()) {
             if now_ms >= hook.retry_ms && hook.told.replace(lasting) != Some(lasting) {
                 let verdict = Verdict(snapshot);
@@ -361,6 +365,13 @@ impl Runner {
             log::warn!("{self}: {dropped} events were dropped");
         }
     }
+}
+
+/// Is there a critical reason, even a pending one?
+fn has_critical_reason(snapshot: &Snapshot<'_>) -> bool {
+    let mut is_found = false;
+    assess(&facts(snapshot), &mut |reason| is_found |= reason.trouble.severity() == Severity::Critical);
+    is_found
 }
 
 /// The hook event for a change of a service, which may be an alarm as well.
