@@ -223,6 +223,7 @@ fn agent(facts: &Facts<'_>, emit: Emit<'_>) {
     emit(Trouble::Mismatch.after(BRIEF_MS).of_nodes(host.mismatched));
     for (is_present, reason) in [
         (facts.status.alarms.unfinished_steps > 0, Trouble::Bug.after(BRIEF_MS)),
+        (facts.status.staged().is_some(), Trouble::ChangePending.after(RETRIED_MS)),
         (host.has_mount_without_panic, Trouble::NoPanic.after(BRIEF_MS)),
         (host.in_kernel_domain, Trouble::Selinux.after(BRIEF_MS)),
         (host.has_example_key, Trouble::ExampleKey.after(0)),

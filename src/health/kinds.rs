@@ -74,6 +74,7 @@ troubles! {
     HeartbeatPath, "heartbeat-path", Degraded, "one of two heartbeat networks fails";
     Paths, "paths", Degraded, "a data disk has paths that are not in use";
     DiskChange, "disk-change", Degraded, "a change of the data disks is not finished";
+    ChangePending, "change-pending", Degraded, "a new configuration has not become active";
     Locks, "locks", Degraded, "POSIX locks are near a limit";
     Standby, "standby", Degraded, "a standby could not take over";
     ServiceFault, "service-fault", Degraded, "a service has failed recently";

@@ -256,7 +256,8 @@ impl Node {
     pub(super) fn stage_config(&mut self, next: &Settings, step: &mut Step<'_>) {
         let wanted = plan::wanted_config(&self.cx, &self.state) == Some(next.stamp());
         if configs::may_stage(&self.cx, &self.state, next, wanted) {
-            self.state.configs.stage(next);
+            let members = self.state.member.joined(&self.cx).map_or(NodeSet::EMPTY, |view| view.members);
+            self.state.configs.stage(next, members);
             // A queued answer may accept a view under the configuration that was staged before. That view was
             // abandoned.
             self.state.acceptor.drop_answers();

@@ -42,6 +42,7 @@ pub fn next(cx: &Cx, state: &State, policy: &mut Policy, amended: bool, step: &m
     if !(is_needed || (is_wanted && may_change())) {
         policy.election.end_split(step);
         let is_due = state.configs.staged().is_some()
+            && state.configs.staged_among().is_subset(view.members)
             && may_change()
             && state.disks.are_usable()
             && policy.election.has_backed_off(cx)

@@ -138,7 +138,7 @@ mod tests {
         let cx = Cx::of_test(2);
         let (mut state, mut next) = (State::new(&cx), cx.settings.clone());
         next.config_version += 1;
-        state.configs.stage(&next);
+        state.configs.stage(&next, NodeSet::EMPTY);
         let staged = state.configs.staged_stamp();
         assert!(!may_activate(&cx, &state, Some(staged)));
         let heartbeat = Heartbeat { config: staged, ..heartbeat(ViewId::ZERO, NodeFlags::WARM) };

@@ -4,7 +4,7 @@
 //! later one staged. The first view under the later one needs a quorum of the votes of both. A node that learns that
 //! this view is committed counts by the later configuration from then on.
 
-use crate::base::{ConfigStamp, Phase, View, ViewId};
+use crate::base::{ConfigStamp, NodeSet, Phase, View, ViewId};
 use crate::cluster::cx::Cx;
 use crate::cluster::event::Settings;
 use crate::cluster::votes::{Votes, is_quorum, needs_cold_votes_for_eviction};
@@ -31,6 +31,8 @@ impl NamedConfigs {
 pub struct Configs {
     /// The configuration that becomes active once a view is committed under it.
     staged: Option<(Settings, ConfigStamp)>,
+    /// The nodes of that configuration which were members when it was staged.
+    staged_among: NodeSet,
     /// The configurations of a view that was found in promises. This node lacks one of them, and stepped down for that
     /// reason.
     in_promises: Option<(ViewId, NamedConfigs)>,
@@ -40,7 +42,7 @@ pub struct Configs {
 
 impl Configs {
     pub fn new() -> Configs {
-        Configs { staged: None, in_promises: None, removed_by: ConfigStamp::NONE }
+        Configs { staged: None, staged_among: NodeSet::EMPTY, in_promises: None, removed_by: ConfigStamp::NONE }
     }
 
     // ---- the staged configuration -----------------------------------------------------------------------------------
@@ -74,8 +76,15 @@ impl Configs {
         [named.active, named.pending].into_iter().find(|config| missing(*config))
     }
 
-    pub fn stage(&mut self, next: &Settings) {
+    pub fn stage(&mut self, next: &Settings, members: NodeSet) {
         self.staged = Some((next.clone(), next.stamp()));
+        self.staged_among = members.intersection(next.nodes);
+    }
+
+    /// The nodes that have to agree to the staged configuration, even if they have left since. A node that has refused
+    /// it could not join afterwards.
+    pub fn staged_among(&self) -> NodeSet {
+        if self.staged.is_some() { self.staged_among } else { NodeSet::EMPTY }
     }
 
     /// Hands out the staged configuration, which becomes the active one.

@@ -35,6 +35,8 @@ pub struct Status {
     pub promised: Term,
     /// This node's configuration.
     pub config: ConfigStamp,
+    /// The nodes that have to be members for the staged configuration to become active.
+    pub staged_among: NodeSet,
     /// Votes of all configured nodes and of the quorum disk.
     pub expected_votes: u32,
     /// Votes needed: half of the expected votes, plus one.
@@ -81,6 +83,21 @@ impl Status {
     /// The configured nodes that pass the test.
     pub fn nodes_with(&self, test: impl Fn(&NodeStatus) -> bool) -> NodeSet {
         self.nodes.iter().filter(|node| test(node)).map(|node| node.id).collect()
+    }
+
+    /// The configuration that this node has staged, and that is not active yet.
+    pub fn staged(&self) -> Option<ConfigStamp> {
+        let own = self.nodes.iter().find(|node| node.id == self.node)?;
+        (own.staged != ConfigStamp::NONE).then_some(own.staged)
+    }
+
+    /// The nodes for which that configuration waits: they lack it, have staged another one, or have left meanwhile.
+    pub fn lacking_staged(&self) -> NodeSet {
+        let Some(staged) = self.staged() else { return NodeSet::EMPTY };
+        self.nodes_with(|node| match node.member {
+            true => node.staged != staged && node.config != staged,
+            false => self.staged_among.contains(node.id),
+        })
     }
 
     /// The members that are not heard now, if this node has quorum.

@@ -49,6 +49,7 @@ pub fn of(cx: &Cx, state: &State, policy: &Policy, flags: NodeFlags, alarms: Las
         view: state.member.committed().map(|view| (*view, state.member.phase())),
         promised: state.acceptor.promised(),
         config: cx.config,
+        staged_among: state.configs.staged_among(),
         expected_votes: votes::expected(&cx.settings),
         quorum: cx.quorum(),
         total_votes,

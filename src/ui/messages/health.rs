@@ -37,6 +37,9 @@ pub fn clause(snapshot: &Snapshot<'_>, reason: Reason, f: &mut Formatter<'_>) ->
             f.write_str(meaning)?;
             end_of_pause(snapshot, f)
         }
+        Trouble::ChangePending if !status.lacking_staged().is_empty() => {
+            write!(f, "a new configuration waits for {}", some_nodes(snapshot, status.lacking_staged()))
+        }
         Trouble::DataDisk => write!(f, "{disk} does not work"),
         Trouble::DiskChange => match status.disk(reason.index()).map(|disk| disk.role) {
             Some(DiskRole::Pending) => write!(f, "{disk} is not in use yet"),
@@ -128,6 +131,11 @@ pub fn advise(snapshot: &Snapshot<'_>, reason: Reason, emit: Emit<'_>) -> fmt::R
         Trouble::Mismatch => {
             agent.mismatches.iter().try_for_each(|it| emit(format_args!("{}", WithNames(snapshot, *it))))
         }
+        Trouble::ChangePending if reason.counts(&agent.lasting) => emit(format_args!(
+            "{}; see `config status` on each node. To replace the change, apply another file. To cancel the change, \
+             apply the old contents",
+            fmt::from_fn(|f| clause(snapshot, reason, f))
+        )),
         Trouble::KeptOut => kept_out(snapshot, emit),
         Trouble::Paths if let Some(info) = agent.disks.get(reason.index()) => emit(format_args!(
             "{} has paths that are not in use: {} of {}. `dmesg | grep 'quorate.*path'` names them",

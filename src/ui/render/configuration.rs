@@ -9,31 +9,20 @@ use super::super::wrap::Wrap;
 use super::{document, ids};
 use crate::base::{ConfigStamp, NodeSet};
 
-/// The configuration that this node has staged and that is not active yet.
-fn staged(snapshot: &Snapshot<'_>) -> Option<ConfigStamp> {
-    let status = snapshot.status;
-    let own = status.nodes.iter().find(|row| row.id == status.node)?;
-    (own.staged != ConfigStamp::NONE).then_some(own.staged)
-}
-
 /// Whether a staged configuration is waiting to come into force.
 pub(super) fn waits(snapshot: &Snapshot<'_>) -> bool {
-    staged(snapshot).is_some()
+    snapshot.status.staged().is_some()
 }
 
-/// The members that have the configuration, and those that do not have it yet.
-fn ready_and_missing(snapshot: &Snapshot<'_>, staged: ConfigStamp) -> (NodeSet, NodeSet) {
-    let (mut ready, mut missing) = (NodeSet::EMPTY, NodeSet::EMPTY);
-    for row in snapshot.status.nodes.iter().filter(|row| row.member) {
-        let set = if row.staged == staged || row.config == staged { &mut ready } else { &mut missing };
-        set.insert(row.id);
-    }
-    (ready, missing)
+/// The members that have the staged configuration, and the nodes for which it waits.
+fn ready_and_missing(snapshot: &Snapshot<'_>) -> (NodeSet, NodeSet) {
+    let missing = missing(snapshot);
+    (snapshot.status.nodes_with(|node| node.member).without(missing), missing)
 }
 
-/// The members that lack the configuration that this node has staged.
+/// The nodes for which the staged configuration waits.
 pub fn missing(snapshot: &Snapshot<'_>) -> NodeSet {
-    staged(snapshot).map_or(NodeSet::EMPTY, |staged| ready_and_missing(snapshot, staged).1)
+    snapshot.status.lacking_staged()
 }
 
 /// Writes the human-readable form.
@@ -54,8 +43,8 @@ pub fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
         writeln!(out, "This node refused configuration {config}: {why}.")?;
     }
     super::disks::changes_text(snapshot, out)?;
-    let Some(staged) = staged(snapshot) else { return Ok(()) };
-    let (ready, missing) = ready_and_missing(snapshot, staged);
+    let Some(staged) = snapshot.status.staged() else { return Ok(()) };
+    let (ready, missing) = ready_and_missing(snapshot);
     writeln!(out, "Configuration {staged} is ready on {}.", WithNames(snapshot, ready))?;
     if missing != NodeSet::EMPTY {
         writeln!(out, "It is still missing on {}.", WithNames(snapshot, missing))?;
@@ -83,8 +72,8 @@ pub(super) fn json(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
             })?,
             None => json.null("refused")?,
         }
-        let Some(staged) = staged(snapshot) else { return json.null("staged") };
-        let (ready, missing) = ready_and_missing(snapshot, staged);
+        let Some(staged) = snapshot.status.staged() else { return json.null("staged") };
+        let (ready, missing) = ready_and_missing(snapshot);
         json.object("staged", |json| {
             stamp(json, staged)?;
             json.list("ready", |list| ids(ready, list))?;

@@ -127,6 +127,7 @@ pub fn active() -> Status {
         score: 2,
         waiting_for: Waiting::Nothing,
         impediment: None,
+        staged_among: NodeSet::EMPTY,
         alarms: Default::default(),
         nodes,
         keys: keys.iter().map(|key| (0, *key)).collect(),

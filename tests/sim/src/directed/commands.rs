@@ -175,3 +175,15 @@ pub(super) fn l1_shutdown_of_all_keeps_the_quorum_for_the_slowest() {
         }
     }
 }
+
+/// CONFIG: node 3 refuses a configuration, and then reboots. The change waits for that node, which can join again.
+pub(super) fn config_refusal_outlasts_the_node() {
+    let (mut world, ..) = all_in(Options::calm(3, true));
+    let number = world.make_configuration(|settings| settings.timing.max_disk_stall_ms += 1);
+    (1..=2).for_each(|id| world.give_configuration(node(id), number));
+    wait(&mut world, 5 * S);
+    world.power_off(node(3));
+    wait(&mut world, 30 * S);
+    let status = world.status_of(node(1)).unwrap();
+    assert_eq!((status.config.version, status.lacking_staged()), (1, set(&[3])));
+}
