@@ -10,7 +10,7 @@ use crate::api;
 use crate::base::NodeId;
 use crate::base::directives::{Flags, ServiceRequest, Verb};
 use crate::base::service::{Order, State};
-use crate::cluster::services::ServiceRefused::NoDisk;
+use crate::cluster::services::ServiceRefused::{NoDisk, Silent};
 use crate::cluster::status::progress::Progress::{Done, Failed, Waiting};
 use crate::cluster::status::progress::{self, Progress, of_drain, of_service, of_start, stays_stuck};
 use crate::cluster::trace::{ServiceEvent, Trace};
@@ -39,12 +39,19 @@ pub fn answer(command: &ServiceCommand, snapshot: &Snapshot<'_>, out: &mut dyn W
     if let Some(row) = row.as_ref().filter(|row| is_local_stop(asked, row)) {
         return match row.report(status.node).state.holds() {
             true => print(Waiting, "It is still stopping on this node."),
-            false => print(Done, "It is stopped on this node. Without quorum it may still run on another."),
+            false => print(
+                Waiting,
+                "It is stopped on this node. Without quorum that is not recorded, and it may still run on another.",
+            ),
         };
     }
-    let has_no_view = matches!((services.may_request)(ServiceRequest { verb: Verb::Start, ..asked }), Err(NoDisk(_)));
+    let has_no_view =
+        matches!((services.may_request)(ServiceRequest { verb: Verb::Start, ..asked }), Err(NoDisk(_) | Silent(_)));
     if asked.verb == Verb::Stop && has_no_view && row.as_ref().is_some_and(|row| row.holders().is_empty()) {
-        return print(Done, "It is stopped. The cluster records that when all data disks answer again.");
+        return print(
+            Waiting,
+            "It is stopped, but may start again if this node fails before the cluster can record that.",
+        );
     }
     if snapshot.agent.request_pending || services.pending.is_some_and(|pending| is_same(asked, pending)) {
         return print(Waiting, "Waiting for the cluster to agree; see `status`.");
