@@ -235,6 +235,8 @@ pub struct Service {
     #[serde(default)]
     pub strays: Vec<u8>,
     #[serde(default)]
+    pub tainted: Vec<u8>,
+    #[serde(default)]
     pub obstacles: Vec<Obstacle>,
 }
 

@@ -76,7 +76,8 @@ fn effect(old: &Service, new: &Service, index: usize, next: &Cluster, present: &
 pub fn losses(running: &Cluster, next: &Cluster, present: &Services, nodes: &Nodes) -> Vec<String> {
     let loss = |new: Service| {
         let (old, owner) = (running.services.get(new.id())?, owner_of(&new, present)?);
-        let why = obstacle(&old, &new, present, nodes)?;
+        let why =
+            obstacle(&old, &new, present, nodes).or_else(|| frozen_in_its_way(&old, &new, running, next, present))?;
         Some(format!("Service {} would be stopped on {owner}, and could not start again: {why}.", new.name))
     };
     next.services.iter().filter_map(loss).collect()
@@ -90,8 +91,12 @@ fn obstacle(old: &Service, new: &Service, present: &Services, nodes: &Nodes) -> 
     if !changed && listed().any(|node| state.owner.as_ref() == Some(&node.name)) {
         return None;
     }
-    let gained = || new.kinds().filter(|kind| old.kinds().all(|old| old != *kind));
-    let may_overlap = gained().any(|kind| !kind.is_endpoint() && !matches!(kind, Kind::Requires(_)));
+    // Rule V7: only that node may start the service, and this change keeps it from doing so.
+    let may_run_on = |id: u8| listed().any(|node| node.id == id) && !present.drained.contains(&id);
+    if let Some(node) = nodes.machines().find(|node| state.tainted.contains(&node.id) && !may_run_on(node.id)) {
+        return Some(format!("a disk has failed on {} lately, so no other node may start it yet", node.name));
+    }
+    let may_overlap = gains_a_writer(old, new);
     if let Some(other) = present.outdated.iter().find(|other| may_overlap && other.name != *new.name) {
         return Some(format!("{}, as it was configured before, has not stopped on {}", other.name, other.node));
     }
@@ -100,7 +105,7 @@ fn obstacle(old: &Service, new: &Service, present: &Services, nodes: &Nodes) -> 
     {
         return Some(format!("{} has a stray copy of it", node.name));
     }
-    let missing = gained().find_map(|kind| missing_here(&kind, new));
+    let missing = gained(old, new).find_map(|kind| missing_here(&kind, new));
     if let Some((node, path)) = listed().find(|node| node.local).zip(missing) {
         return Some(format!("{} has no {path}", node.name));
     }
@@ -113,6 +118,33 @@ fn obstacle(old: &Service, new: &Service, present: &Services, nodes: &Nodes) -> 
     });
     let reasons: Vec<String> = reasons.collect::<Option<_>>()?;
     Some(if reasons.is_empty() { "none of its nodes is a member".into() } else { reasons.join("; ") })
+}
+
+/// Rule S8: a frozen service keeps its old definition, and no service gets a disk or a daemon meanwhile.
+fn frozen_in_its_way(
+    old: &Service,
+    new: &Service,
+    running: &Cluster,
+    next: &Cluster,
+    present: &Services,
+) -> Option<String> {
+    let is_frozen = |service: &Service| present.named(&service.name).is_some_and(|it| it.frozen && it.owner.is_some());
+    if is_frozen(new) || !gains_a_writer(old, new) {
+        return None;
+    }
+    let changes =
+        |it: &Service| next.services.get(it.id()).is_some_and(|new| new.resources_digest() != it.resources_digest());
+    let other = running.services.iter().find(|other| is_frozen(other) && changes(other))?;
+    Some(format!("{} changes too, and is frozen", other.name))
+}
+
+fn gained<'a>(old: &'a Service, new: &'a Service) -> impl Iterator<Item = Kind> + 'a {
+    new.kinds().filter(|kind| old.kinds().all(|old| old != *kind))
+}
+
+/// A disk or a daemon has many names, so a new one may be that of another service.
+fn gains_a_writer(old: &Service, new: &Service) -> bool {
+    gained(old, new).any(|kind| !kind.is_endpoint() && !matches!(kind, Kind::Requires(_)))
 }
 
 /// The script, unit or mount that a resource needs, if this machine lacks it, and no mount of the service has it.
