@@ -6,12 +6,14 @@
 
 use std::fmt::{self, Write};
 use std::io;
+use std::path::Path;
 use std::task::Context;
 use std::time::Duration;
 
 use heapless::{Deque, String};
 
 use super::logger::Truncated;
+use super::open_page::OpenPage;
 use crate::agent::worker::Worker;
 use crate::base::directives::Amendment;
 use crate::base::limits::{COMMAND_BYTES_MAX, HOOK_QUEUE_MAX, HOOK_TEXT_BYTES_MAX, NAME_BYTES_MAX, NODES_MAX};
@@ -55,6 +57,8 @@ struct Notification {
     health: Severity,
     /// Description of the event.
     text: Text,
+    /// The program runs only if an earlier agent has left a page open.
+    is_only_for_open_page: bool,
 }
 
 impl Notification {
@@ -77,6 +81,7 @@ impl Notification {
             clock_s: snapshot.agent.clock.unix_ms(snapshot.agent.now_ms).unwrap_or(0) / 1000,
             health: counted(snapshot).troubles().severity(),
             text: Text::new(),
+            is_only_for_open_page: false,
         };
         if let Some(service) = service {
             let _ = write!(notification.service, "{}", WithNames(snapshot, service));
@@ -124,10 +129,13 @@ struct Runner {
     command: String<COMMAND_BYTES_MAX>,
     timeout_ms: u32,
     queue: Queue<Notification>,
-    thread: Worker<Notification, Done>,
+    /// Has no result if the program need not run.
+    thread: Worker<Notification, Option<Done>>,
     busy: bool,
     /// The reasons for bad health that it was last told; `None` if that has failed.
     told: Option<Subjects>,
+    /// This agent has not told it the health yet.
+    is_new: bool,
     /// It is not told the health before this time.
     retry_ms: u64,
     /// Its last run has failed.
@@ -151,8 +159,8 @@ pub struct Hooks {
 }
 
 impl Hooks {
-    /// Starts the threads.
-    pub fn start(cluster: &Cluster, me: NodeId) -> io::Result<Hooks> {
+    /// Starts the threads. `directory` keeps the open pages over a reboot.
+    pub fn start(cluster: &Cluster, me: NodeId, directory: &Path) -> io::Result<Hooks> {
         let mut hooks = Vec::with_capacity(cluster.hooks.len());
         for (index, hook) in cluster.hooks.iter().enumerate() {
             hooks.push(Runner {
@@ -161,9 +169,10 @@ impl Hooks {
                 command: hook.command.0.clone(),
                 timeout_ms: hook.timeout_ms,
                 queue: Queue::new(),
-                thread: start(index, hook, cluster, me)?,
+                thread: start(index, hook, cluster, me, OpenPage::new(directory, me, index))?,
                 busy: false,
                 told: Some(Subjects::NONE),
+                is_new: true,
                 retry_ms: 0,
                 has_failed: false,
             });
@@ -256,21 +265,26 @@ impl Hooks {
     }
 
     /// Tells the health to each idle hook that knows another. It is never queued behind itself, so a slow hook gets the
-    /// present state and no outdated one.
-    pub fn on_health(&mut self, snapshot: &Snapshot<'_>) {
+    /// present state and no outdated one. `is_system_up`: the local file systems are mounted.
+    pub fn on_health(&mut self, snapshot: &Snapshot<'_>, is_system_up: bool) {
         let (lasting, now_ms) = (snapshot.agent.lasting, snapshot.agent.now_ms);
         // An all-clear would be premature.
         if lasting == Subjects::NONE && has_critical_reason(snapshot) {
             return;
         }
         for hook in self.hooks.iter_mut().filter(|hook| hook.on.has(Kind::Health) && hook.is_idle()) {
-            if now_ms >= hook.retry_ms && hook.told.replace(lasting) != Some(lasting) {
-                let verdict = Verdict(snapshot);
-                // Pending reasons would make a recovery read like a fault.
-                let text: &dyn fmt::Display =
-                    if lasting == Subjects::NONE { &Severity::Notice.verdict() } else { &verdict };
-                hook.push(Notification::new(snapshot, Kind::Health, self.me, None, format_args!("{text}")));
+            let is_news = hook.told != Some(lasting);
+            let may_owe_an_all_clear = hook.is_new && is_system_up;
+            if now_ms < hook.retry_ms || !(is_news || may_owe_an_all_clear) {
+                continue;
             }
+            hook.told = Some(lasting);
+            hook.is_new = false;
+            let verdict = Verdict(snapshot);
+            // Pending reasons would make a recovery read like a fault.
+            let text: &dyn fmt::Display = if lasting == Subjects::NONE { &Severity::Notice.verdict() } else { &verdict };
+            let notification = Notification::new(snapshot, Kind::Health, self.me, None, format_args!("{text}"));
+            hook.push(Notification { is_only_for_open_page: !is_news, ..notification });
         }
     }
 
@@ -293,7 +307,7 @@ impl Hooks {
         for hook in &mut self.hooks {
             if let Some(done) = hook.thread.collect() {
                 hook.busy = false;
-                hook.report(&done);
+                done.iter().for_each(|done| hook.report(done));
             }
             if !hook.busy
                 && let Some(notification) = hook.queue.waiting.pop_front()
@@ -412,7 +426,13 @@ fn gone<'a>(before: &'a View, view: &'a View) -> impl Iterator<Item = (NodeId, I
 }
 
 /// Starts the thread of one hook, with normal priority.
-fn start(index: usize, hook: &Hook, cluster: &Cluster, me: NodeId) -> io::Result<Worker<Notification, Done>> {
+fn start(
+    index: usize,
+    hook: &Hook,
+    cluster: &Cluster,
+    me: NodeId,
+    page: OpenPage,
+) -> io::Result<Worker<Notification, Option<Done>>> {
     let Hook { command, timeout_ms, .. } = hook.clone();
     let timeout = Duration::from_millis(timeout_ms.into());
     let cluster_name = cluster.name.clone();
@@ -420,6 +440,11 @@ fn start(index: usize, hook: &Hook, cluster: &Cluster, me: NodeId) -> io::Result
     let mut name = String::<16>::new();
     let _ = write!(name, "hook{index}");
     Worker::start_ordinary(&name, move |notification: Notification| {
+        if notification.is_only_for_open_page && !page.is_open() {
+            return None;
+        }
+        let is_health = notification.kind == Kind::Health;
+        let is_all_clear = is_health && notification.health == Severity::Notice;
         let started_ms = clock::boottime_ms();
         // All of these fit.
         let [mut members, mut view, mut id, mut clock_s] = [const { Text::new() }; 4];
@@ -445,7 +470,14 @@ fn start(index: usize, hook: &Hook, cluster: &Cluster, me: NodeId) -> io::Result
             ("QUORATE_SELF", &own_name),
         ];
         let (outcome, output) = program::run_hook(index, &command, &environment, timeout);
-        Done { kind: notification.kind, outcome, took_ms: clock::boottime_ms().saturating_sub(started_ms), output }
+        let took_ms = clock::boottime_ms().saturating_sub(started_ms);
+        // Only after the program: the disk of this file may be the fault that it has to tell.
+        if is_all_clear && outcome == Outcome::Good {
+            page.close();
+        } else if is_health {
+            page.open();
+        }
+        Some(Done { kind: notification.kind, outcome, took_ms, output })
     })
 }
 

@@ -7,6 +7,7 @@ pub mod event_log;
 pub mod hooks;
 pub(crate) mod logger;
 pub(crate) mod login;
+pub(crate) mod open_page;
 pub(crate) mod server;
 pub(crate) mod source;
 
@@ -85,7 +86,7 @@ impl Operator {
 
     /// Takes a look at the health, and lets the caller see the snapshot too. Returns the kinds of reasons that count,
     /// if they have changed.
-    pub fn look(&mut self, source: &Source<'_>, also: &mut dyn FnMut(&Snapshot<'_>)) -> Option<Troubles> {
+    pub fn look(&mut self, source: &Source<'_>, host: Host, also: &mut dyn FnMut(&Snapshot<'_>)) -> Option<Troubles> {
         let mut news = None;
         source.with_snapshot(self.notes, &mut |snapshot| {
             also(snapshot);
@@ -95,7 +96,8 @@ impl Operator {
             self.notes.lasting = lasting;
             // A node that leaves no longer sees the faults, which is not their end.
             if !facts.host.has_left {
-                self.hooks.on_health(&Snapshot { agent: &AgentInfo { lasting, ..*snapshot.agent }, ..*snapshot });
+                let agent = &AgentInfo { lasting, ..*snapshot.agent };
+                self.hooks.on_health(&Snapshot { agent, ..*snapshot }, host == Host::Up);
                 news = (lasting.troubles() != snapshot.agent.lasting.troubles()).then_some(lasting.troubles());
             }
             if source.now_ms >= self.gate_line_ms {

@@ -33,6 +33,7 @@ use super::operator::command::Shutdown;
 use super::operator::consoles::Consoles;
 use super::operator::event_log::EventLog;
 use super::operator::hooks::Hooks;
+use super::operator::open_page;
 use super::operator::server::Server;
 use super::operator::source::VERSION;
 use super::probes::Probes;
@@ -158,7 +159,7 @@ impl Agent {
             devices::qdisk_opener(&cluster, &data_names, node, emulate.as_deref()).map(start_qdisk).transpose()?;
         let lockspaces = start_lockspaces(&cluster, node, emulate.is_some());
         let probes = Probes::start(cluster.qdisk.as_ref(), emulate.as_deref())?;
-        let hooks = Hooks::start(&cluster, node)?;
+        let hooks = Hooks::start(&cluster, node, emulate.as_deref().unwrap_or(open_page::DIRECTORY).as_ref())?;
         if let Some(login) = &cluster.console.login {
             consoles.lock(login)?;
         }

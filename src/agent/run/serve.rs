@@ -48,9 +48,9 @@ impl Agent {
     }
 
     fn look(&mut self, now_ms: u64) {
-        let (operator, source, ..) = self.parts(now_ms);
+        let (operator, source, _, host) = self.parts(now_ms);
         let mut news = News::default();
-        if let Some(troubles) = operator.look(&source, &mut |snapshot| news = News::of(snapshot)) {
+        if let Some(troubles) = operator.look(&source, *host, &mut |snapshot| news = News::of(snapshot)) {
             self.event_log.record(now_ms, AgentEvent::Health(troubles));
         }
         self.spread(now_ms, &news);

@@ -17,13 +17,14 @@ impl Agent {
     /// Tells the core whether it may run services, and begins operations. Comes last in a turn, because every step may
     /// move the lease.
     pub(super) fn drive_resources(&mut self) {
+        let system = self.host.system();
         if self.host == Host::Up {
             self.resources.system_is_up();
         }
         if self.resources.is_empty() {
             return;
         }
-        let system = match self.host.system() {
+        let system = match system {
             _ if self.leaving != Leaving::No => System::ShuttingDown,
             System::Up if self.machine.unmarked.is_some() => System::Booting,
             // Services may have their files on a `[[mount]]`.

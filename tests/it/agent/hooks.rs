@@ -80,6 +80,26 @@ fn hooks_are_informed_of_joins_leaves_and_fences() {
     assert!(!lab.quorate(1, &["status"]).1.contains("hook["));
 }
 
+/// A hook that notes the health.
+fn pager(dir: &str) -> Vec<Hook> {
+    let script = "echo \"$QUORATE_HEALTH\" >> $0/$QUORATE_SELF";
+    vec![hook(Kinds::NONE.with(Kind::Health), &["/bin/sh", "-c", script, dir], 10_000)]
+}
+
+#[test]
+fn a_page_gets_its_all_clear_after_all_nodes_have_crashed() {
+    let lab = lab("hooks-all-clear", 3, pager);
+    let mut agents = [1, 2, 3].map(|node| lab.start(node));
+    wait_until("node 3 has joined", || lab.quorate(3, &["gate"]).0 == Some(0));
+    agents[2].child.kill().unwrap();
+    let paged = wait_event(&lab, 1, 0, "degraded");
+    agents[0].wait_line("health done in");
+    drop(agents);
+    let _agents = [1, 2, 3].map(|node| lab.start(node));
+    wait_event(&lab, 1, paged, "ok");
+    assert_eq!((paged, events(&lab, 3)), (1, Vec::new()), "a boot without an open page runs no hook");
+}
+
 #[test]
 fn a_hanging_hook_is_killed_and_delays_no_other() {
     let lab = lab("hooks-hang", 1, |dir| {
@@ -158,7 +178,7 @@ fn a_full_queue_drops_its_oldest_events_and_logs_that() {
     let args = ["/bin/sh", "-c", script, dir.to_str().unwrap()];
     let on = Kinds::NONE.with(Kind::Inquorate);
     cluster.hooks.push(hook(on, &args, 60_000)).unwrap();
-    let mut hooks = Hooks::start(&cluster, scene::node(1)).unwrap();
+    let mut hooks = Hooks::start(&cluster, scene::node(1), &dir).unwrap();
     let events = HOOK_QUEUE_MAX as u32 + 4;
     scene::with(&scene::active(), &cluster, |snapshot| {
         for have in 1..=events {
