@@ -8,7 +8,7 @@ use super::control::check::CheckCommand;
 use super::control::follow::{EventsCommand, WatchCommand};
 use super::control::membership::{
     AdmitCommand, ConfirmOffCommand, DismissCommand, ExpectPauseCommand, FenceCommand, GiveUpCommand, LeaveCommand,
-    ReplaceSlotCommand,
+    ReplaceSlotCommand, TestAlarmCommand,
 };
 use super::control::service::{DrainCommand, ServiceCommandLine, UndrainCommand};
 use super::control::shell::ConsoleCommand;
@@ -74,6 +74,7 @@ pub enum Command {
     GiveUp(GiveUpCommand),
     Admit(AdmitCommand),
     Dismiss(DismissCommand),
+    TestAlarm(TestAlarmCommand),
     ExpectPause(ExpectPauseCommand),
     Leave(LeaveCommand),
     CheckDisk(CheckDiskCommand),

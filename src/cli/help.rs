@@ -55,6 +55,7 @@ pub const CHAPTERS: [Chapter; 7] = [
             "give-up",
             "admit",
             "dismiss",
+            "test-alarm",
             "expect-pause",
             "leave",
             "rolling",

@@ -174,6 +174,7 @@ fn run(agent: impl FnOnce(AgentCommand) -> ExitCode) -> ExitCode {
         Command::Rolling(command) => command.run().into(),
         Command::Admit(command) => command.run().into(),
         Command::Dismiss(command) => command.run().into(),
+        Command::TestAlarm(command) => command.run().into(),
         Command::Leave(command) => command.run().into(),
         Command::CheckDisk(command) => command.run().into(),
         Command::Pr(command) => command.run().into(),

@@ -91,7 +91,7 @@ troubles! {
     Selinux, "selinux", Degraded, "SELinux may hinder the agent";
     Bug, "bug", Degraded, "the agent has met a bug";
     RebootDue, "reboot-due", Degraded, "another version is installed";
-    HookFailed, "hook-failed", Notice, "a hook has failed";
+    HookFailed, "hook-failed", Degraded, "a hook has failed";
     Emulated, "emulated", Notice, "the disks are emulated";
     NoWatchdog, "no-watchdog", Notice, "the agent has no watchdog";
     ForgetsKeys, "forgets-keys", Notice, "a target forgets its registrations at a loss of power";
@@ -182,7 +182,7 @@ impl Subjects {
     }
 
     /// Those that are not among the others.
-    pub(super) fn without(&self, others: &Subjects) -> Subjects {
+    pub fn without(&self, others: &Subjects) -> Subjects {
         Subjects(core::array::from_fn(|kind| self.0[kind] & !others.0[kind]))
     }
 

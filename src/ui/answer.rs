@@ -65,11 +65,14 @@ pub fn answer(line: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::
         }
         SocketQuery::Reached(goal) => plain(out, |text| reached(goal, snapshot, text)),
         // These follow a request, and its client may be back before the loop has carried the request out.
-        SocketQuery::Fenced(..) | SocketQuery::Answered(_) | SocketQuery::Left if snapshot.agent.request_pending => {
+        SocketQuery::Fenced(..) | SocketQuery::Answered(_) | SocketQuery::Left | SocketQuery::HooksDone
+            if snapshot.agent.request_pending =>
+        {
             plain(out, |text| outcome(Waiting, "the request is accepted", text))
         }
         SocketQuery::Fenced(node, ms) => plain(out, |text| fenced(&node, ms, snapshot, text)),
         SocketQuery::Answered(ms) => plain(out, |text| answered(ms, snapshot, text)),
+        SocketQuery::HooksDone => plain(out, |text| hooks_done(snapshot, text)),
         SocketQuery::Progress(command) => plain(out, |text| progress::answer(&command, snapshot, text)),
         SocketQuery::Settled(name) => plain(out, |text| progress::settled(name, snapshot, text)),
         SocketQuery::Verdict(command) => {
@@ -231,6 +234,17 @@ fn answered(ms: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
     Ok(Waiting)
 }
 
+fn hooks_done(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
+    let hooks = snapshot.agent.hooks;
+    if hooks.are_busy {
+        return outcome(Waiting, "a hook is still running", out);
+    }
+    match hooks.failed {
+        Some(number) => outcome(Failed, format_args!("hook[{number}] has failed; the agent's log says why"), out),
+        None => outcome(Done, "The hooks have run. Check that the test alarm has reached you.", out),
+    }
+}
+
 /// `Done` if the node was evicted within the last `ms` and is proven fenced.
 fn fenced(node: &NodeName, ms: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
     let Some(id) = snapshot.find(node) else {
@@ -253,7 +267,11 @@ fn left(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
     match snapshot.agent.leaving {
         Some(Leaving::Gone) => Ok(Done),
         Some(leaving) => outcome(Waiting, leaving, out),
-        None => outcome(Failed, format_args!("this node stays in the cluster: {}", WithNames(snapshot, last_stay(snapshot))), out),
+        None => outcome(
+            Failed,
+            format_args!("this node stays in the cluster: {}", WithNames(snapshot, last_stay(snapshot))),
+            out,
+        ),
     }
 }
 

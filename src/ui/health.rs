@@ -38,7 +38,7 @@ pub fn facts<'a>(snapshot: &Snapshot<'a>) -> Facts<'a> {
         mismatched: agent.mismatches.iter().map(|(node, _)| *node).collect(),
         configured_disks: cluster.disks().map(|(index, _)| index).collect(),
         disks_without_a_path: (0..agent.disks.len()).filter(lacks_path).collect(),
-        failed_hook: agent.failed_hook.map(|number| number - 1),
+        failed_hook: agent.hooks.failed.map(|number| number - 1),
         has_example_key: [Some(cluster.key), cluster.previous_key].contains(&Some(EXAMPLE_KEY)),
         runs_other_version: agent.installed.is_some_and(|installed| installed != Version::written(agent.version)),
         in_kernel_domain: agent.in_kernel_domain,

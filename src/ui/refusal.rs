@@ -77,6 +77,7 @@ pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
         Request::LeaveNow | Request::LeaveForShutdown | Request::Reboot | Request::Poweroff => {
             core(status.node).filter(|why| matches!(why, RequestRefused::Pending(_))).map(Refusal::Core)
         }
+        Request::TestAlarm => (!snapshot.agent.hooks.can_page).then_some(Refusal::NoHook),
         Request::ExpectPause(_) | Request::Apply(_) | Request::Dismiss => None,
         Request::Service(command) => requests::check(&command, snapshot).err().map(Refusal::Service),
     }
@@ -140,6 +141,7 @@ impl Display for Consequences<'_> {
             Request::Dismiss => {
                 f.write_str("The alarms about past faults end on this node. Those about a present fault stay.")
             }
+            Request::TestAlarm => f.write_str("The hooks of this node for 'health' and 'alarm' get a test alarm."),
             Request::ExpectPause(seconds) => {
                 write!(f, "If this node dies within {seconds} s, the others wait until then before they fence it.")
             }
@@ -232,6 +234,8 @@ pub enum Refusal {
     NotInit,
     /// The configuration has no such node.
     NoNode,
+    /// No hook of this agent would page anybody.
+    NoHook,
     /// The configuration has no such data disk.
     NoDisk,
     /// The core's reason why a disk cannot be given up. `disk_changes` explains it.
@@ -267,6 +271,10 @@ impl Display for Refusal {
             ),
             // No name is suggested: the nearest one may be that of a healthy node.
             Refusal::NoNode => f.write_str("the configuration has no such node; `nodes` lists them."),
+            Refusal::NoHook => f.write_str(
+                "this agent runs no [[hook]] for 'health' or 'alarm'. A new hook begins with the next agent; see \
+                 `quorate rolling --help`.",
+            ),
             Refusal::NoDisk => f.write_str("the configuration has no such data disk; `keys` lists them."),
             Refusal::Disk(_) => f.write_str("see `keys`."),
             Refusal::SlotIsLost => f.write_str(
@@ -286,8 +294,8 @@ impl Display for Refusal {
             ),
             Refusal::Stays(RequestRefused::Votes { have, need }) => write!(
                 f,
-                "without this node the others have {}, need {need}, and would stop. Start another node first, or \
-                 `leave now`.",
+                "without this node the others have {}, need {need}, and would stop. Nodes that are leaving or lack a \
+                 data disk do not count. Start another node first, or `leave now`.",
                 Count(*have as usize, "vote")
             ),
             Refusal::Service(_) => f.write_str("see `services`."),

@@ -161,6 +161,8 @@ pub enum Request {
     Admit(NodeName),
     /// End the alarms of this node that stay until an operator has seen them.
     Dismiss,
+    /// Run the hooks of this node that would page somebody.
+    TestAlarm,
     /// Tolerate any pause of this node within this many seconds.
     ExpectPause(u32),
     /// Leave the cluster if the other members can go on.
@@ -201,6 +203,7 @@ impl Request {
             ("give-up", Some(disk), None) => DiskName::of(disk).map(Request::GiveUp),
             ("admit", Some(node), None) => NodeName::of(node).map(Request::Admit),
             ("dismiss", None, None) => Some(Request::Dismiss),
+            ("test-alarm", None, None) => Some(Request::TestAlarm),
             ("expect-pause", Some(time), None) => pause_s(time).map(Request::ExpectPause),
             ("config", Some("apply"), Some(file)) => ApplyCommand::parse(file, rest).map(Request::Apply),
             ("leave", None, None) => Some(Request::Leave),
@@ -222,6 +225,7 @@ impl Request {
             Request::GiveUp(_) => "The nodes are cutting that disk off; `status` shows when it is given up.",
             Request::Admit(_) => "The coordinator admits that node; `nodes` shows when it is a member.",
             Request::Dismiss => "Dismissed on this node. `status` shows the alarms that remain.",
+            Request::TestAlarm => "Running the hooks of this node. `status` tells if one fails.",
             Request::ExpectPause(0) => "The announcement has ended.",
             Request::ExpectPause(_) => "Announced to the other nodes; `status` shows the time that is left.",
             Request::Leave | Request::LeaveNow | Request::LeaveForShutdown => {
@@ -245,6 +249,7 @@ impl Display for Request {
             Request::GiveUp(name) => write!(f, "give-up {}", name.as_str()),
             Request::Admit(name) => write!(f, "admit {}", name.as_str()),
             Request::Dismiss => f.write_str("dismiss"),
+            Request::TestAlarm => f.write_str("test-alarm"),
             Request::ExpectPause(seconds) => write!(f, "expect-pause {seconds}s"),
             Request::Leave => f.write_str("leave"),
             Request::LeaveNow => f.write_str("leave now"),
@@ -260,13 +265,15 @@ impl Display for Request {
 
 /// A line for each request, for tests.
 #[cfg(test)]
-pub(super) const LINES: [&str; 18] = [
+pub(super) const LINES: [&str; 20] = [
     "fence my-vm3",
     "confirm-off 3",
     "replace-slot 3",
     "give-up 2",
     "admit 3",
     "dismiss",
+    "test-alarm",
+    "leave --shutdown",
     "expect-pause 30s",
     "leave",
     "leave now",

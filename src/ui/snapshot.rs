@@ -85,8 +85,8 @@ pub struct AgentInfo<'a> {
     pub disks: &'a [DiskInfo],
     /// A configuration that this node refused recently, and why.
     pub refused_config: Option<(ConfigStamp, &'a str)>,
-    /// The number, from 1, of the first hook whose last run has failed.
-    pub failed_hook: Option<usize>,
+    /// The hooks of this agent.
+    pub hooks: HooksInfo,
     /// The disks are files and reservations are emulated: nothing is actually fenced.
     pub emulated: bool,
     /// The agent is PID 1, so no other program shuts the machine down.
@@ -195,6 +195,17 @@ impl Display for Leaving {
             Leaving::Gone => "this node has left",
         })
     }
+}
+
+/// The hooks of an agent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct HooksInfo {
+    /// The number, from 1, of the first hook whose last run has failed.
+    pub failed: Option<usize>,
+    /// A program runs, or is about to.
+    pub are_busy: bool,
+    /// Some hook is for `health` or `alarm`.
+    pub can_page: bool,
 }
 
 /// Memory of the process, in bytes.

@@ -56,7 +56,7 @@ const fn topic(topic: Topic) -> Usage {
 const NODE: &str = "NODE, by its name or its number in `nodes`";
 
 /// All commands, in the order of `help`.
-pub static WORDS: [Usage; 38] = [
+pub static WORDS: [Usage; 39] = [
     topic(Topic::Status),
     topic(Topic::Nodes),
     topic(Topic::Services),
@@ -123,6 +123,7 @@ pub static WORDS: [Usage; 38] = [
     row(Kind::Change, "replace-slot", NODE, "DANGER: give up a node's damaged slot on the quorum disk", &[]),
     row(Kind::Change, "give-up", "DISK, by its device or id", "DANGER: go on without a data disk that is dead", &[]),
     row(Kind::Change, "admit", NODE, "admit a node that failed repeatedly: `admit NODE`", &[]),
+    row(Kind::Change, "test-alarm", "", "run this node's hooks for 'health' and 'alarm' as a test", &[]),
     row(Kind::Change, "dismiss", "", "end this node's alarms about past faults", &[]),
     row(Kind::Change, "expect-pause", "TIME, up to 10m", "do not evict this node for a pause: `expect-pause 30s`", &[]),
     row(Kind::Change, "leave", "[now]", "unmount and leave the cluster; `leave now`: even if quorum ends", &["now"]),

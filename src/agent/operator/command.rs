@@ -18,6 +18,7 @@ pub enum Command {
     GiveUp(u8),
     Admit(NodeId),
     Dismiss,
+    TestAlarm,
     ExpectPause {
         ms: u32,
     },
@@ -46,6 +47,7 @@ pub fn resolve(request: Request, snapshot: &Snapshot<'_>) -> Option<Command> {
         Request::GiveUp(name) => Command::GiveUp(find_disk(snapshot.agent.cluster, name.as_str())?),
         Request::Admit(name) => Command::Admit(snapshot.find(&name)?),
         Request::Dismiss => Command::Dismiss,
+        Request::TestAlarm => Command::TestAlarm,
         Request::ExpectPause(seconds) => Command::ExpectPause { ms: seconds * 1000 },
         Request::Leave => Command::Leave(Manner::IfHarmless),
         Request::LeaveNow => Command::Leave(Manner::Now),

@@ -25,12 +25,13 @@ use crate::cluster::trace::{ServiceEvent, Trace};
 use crate::config::hook::{Kind, Kinds};
 use crate::config::{Cluster, Hook};
 use crate::drv::os::{clock, program};
-use crate::health::{Severity, Subjects, assess};
+use crate::health::{Severity, Subjects, Trouble, assess};
 use crate::heuristics::{Outcome, Output};
 use crate::ui::health::{Verdict, counted, facts};
 use crate::ui::level::kind_of;
 use crate::ui::messages::WithNames;
 use crate::ui::render::sentence;
+use crate::ui::snapshot::HooksInfo;
 use crate::ui::{AgentEvent, Snapshot};
 
 /// Text passed to a hook program: the event description, or two digits and a space for each member.
@@ -267,24 +268,30 @@ impl Hooks {
     /// Tells the health to each idle hook that knows another. It is never queued behind itself, so a slow hook gets the
     /// present state and no outdated one. `is_system_up`: the local file systems are mounted.
     pub fn on_health(&mut self, snapshot: &Snapshot<'_>, is_system_up: bool) {
-        let (lasting, now_ms) = (snapshot.agent.lasting, snapshot.agent.now_ms);
-        // An all-clear would be premature.
-        if lasting == Subjects::NONE && has_critical_reason(snapshot) {
-            return;
-        }
+        let now_ms = snapshot.agent.now_ms;
         for hook in self.hooks.iter_mut().filter(|hook| hook.on.has(Kind::Health) && hook.is_idle()) {
+            // A hook that fails at each all-clear would otherwise page about itself without end.
+            let mut own_failure = Subjects::NONE;
+            own_failure.insert(Trouble::HookFailed.after(0).of(hook.number - 1));
+            let lasting = snapshot.agent.lasting.without(&own_failure);
             let is_news = hook.told != Some(lasting);
             let may_owe_an_all_clear = hook.is_new && is_system_up;
             if now_ms < hook.retry_ms || !(is_news || may_owe_an_all_clear) {
+                continue;
+            }
+            // An all-clear would be premature.
+            if lasting == Subjects::NONE && has_critical_reason(snapshot) {
                 continue;
             }
             hook.told = Some(lasting);
             hook.is_new = false;
             let verdict = Verdict(snapshot);
             // Pending reasons would make a recovery read like a fault.
-            let text: &dyn fmt::Display = if lasting == Subjects::NONE { &Severity::Notice.verdict() } else { &verdict };
+            let text: &dyn fmt::Display =
+                if lasting == Subjects::NONE { &Severity::Notice.verdict() } else { &verdict };
             let notification = Notification::new(snapshot, Kind::Health, self.me, None, format_args!("{text}"));
-            hook.push(Notification { is_only_for_open_page: !is_news, ..notification });
+            let health = lasting.troubles().severity();
+            hook.push(Notification { health, is_only_for_open_page: !is_news, ..notification });
         }
     }
 
@@ -319,9 +326,31 @@ impl Hooks {
         }
     }
 
-    /// The number, from 1, of the first hook whose last run has failed.
-    pub fn failed(&self) -> Option<usize> {
-        self.hooks.iter().find(|hook| hook.has_failed).map(|hook| hook.number)
+    /// The state for a snapshot.
+    pub fn info(&self) -> HooksInfo {
+        HooksInfo {
+            failed: self.hooks.iter().find(|hook| hook.has_failed).map(|hook| hook.number),
+            are_busy: !self.are_idle(),
+            can_page: self.hooks.iter().any(|hook| hook.paging_kind().is_some()),
+        }
+    }
+
+    /// Forgets that the last runs have failed.
+    pub fn dismiss_failures(&mut self) {
+        self.hooks.iter_mut().for_each(|hook| hook.has_failed = false);
+    }
+
+    /// Sends a test alarm. A hook for the health is told the true health next, which is its all-clear.
+    pub fn test(&mut self, snapshot: &Snapshot<'_>) {
+        for hook in &mut self.hooks {
+            let Some(kind) = hook.paging_kind() else { continue };
+            let text = format_args!("degraded: this is a test alarm");
+            hook.push(Notification {
+                health: Severity::Degraded,
+                ..Notification::new(snapshot, kind, self.me, None, text)
+            });
+            hook.told = None;
+        }
     }
 
     /// True if all notifications have been delivered.
@@ -336,6 +365,11 @@ impl Hooks {
 }
 
 impl Runner {
+    /// The event by which it would page somebody. Other events may make a hook act, so no test feigns them.
+    fn paging_kind(&self) -> Option<Kind> {
+        [Kind::Health, Kind::Alarm].into_iter().find(|kind| self.on.has(*kind))
+    }
+
     fn is_idle(&self) -> bool {
         !self.busy && self.queue.waiting.is_empty()
     }

@@ -71,9 +71,9 @@ impl Operator {
             consoles,
             console_pending: false,
             server,
+            notes: Notes { installed: None, lasting: Subjects::NONE, hooks: hooks.info(), request_pending: false },
             hooks,
             onsets: Box::new(Onsets::NONE),
-            notes: Notes { installed: None, lasting: Subjects::NONE, failed_hook: None, request_pending: false },
             events_reported: 0,
             gate_line_ms: now_ms + GATE_LINE_MS,
         }
@@ -123,9 +123,15 @@ impl Operator {
         if !self.hooks.are_idle() && !host.is_in_initramfs() {
             self.hooks.turn();
         }
-        self.notes.failed_hook = self.hooks.failed();
+        self.notes.hooks = self.hooks.info();
         self.consoles.put_lines();
         self.console_pending = self.consoles.flush();
+    }
+
+    /// Queues a test alarm. From now on a client sees that the hooks are busy.
+    pub fn test_alarm(&mut self, source: &Source<'_>) {
+        source.with_snapshot(self.notes, &mut |snapshot| self.hooks.test(snapshot));
+        self.notes.hooks = self.hooks.info();
     }
 
     /// Answers consoles and clients.

@@ -17,6 +17,7 @@ use crate::drv::os::{process, reset};
 use crate::health::Subjects;
 use crate::heuristics::Tracker;
 use crate::ui::date::WallClock;
+use crate::ui::snapshot::HooksInfo;
 use crate::ui::{AgentInfo, Counter, Memory, Pace, ServiceInfo, Snapshot, snapshot};
 use crate::wire::Refusal;
 
@@ -47,7 +48,7 @@ pub struct Source<'a> {
 pub struct Notes {
     pub installed: Option<Version>,
     pub lasting: Subjects,
-    pub failed_hook: Option<usize>,
+    pub hooks: HooksInfo,
     pub request_pending: bool,
 }
 
@@ -92,7 +93,7 @@ impl Source<'_> {
             mismatches: self.mismatches,
             disks: machine.disks.infos(),
             refused_config: self.refused_config.as_ref().map(|(config, why)| (*config, why.as_str())),
-            failed_hook: notes.failed_hook,
+            hooks: notes.hooks,
             emulated: self.emulated,
             is_init: process::is_init(),
             in_kernel_domain: process::is_in_kernel_domain(),

@@ -132,7 +132,11 @@ impl Agent {
             Command::ConfirmOff(node) => self.step(Event::ConfirmOff(node)),
             Command::GiveUp(disk) => self.step(Event::GiveUp(disk)),
             Command::Admit(node) => self.step(Event::Admit(node)),
-            Command::Dismiss => self.step(Event::Dismiss),
+            Command::Dismiss => {
+                self.operator.hooks.dismiss_failures();
+                self.step(Event::Dismiss);
+            }
+            Command::TestAlarm => self.test_alarm(now_ms),
             Command::Service(request) => self.step(Event::ServiceRequest(request)),
             Command::ExpectPause { ms } => {
                 self.pause_until_ms = Some(now_ms + u64::from(ms));

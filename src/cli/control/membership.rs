@@ -122,6 +122,34 @@ pub struct DismissCommand {
     pub socket: Option<String>,
 }
 
+/// Send a test alarm through this node's hooks for `health` and `alarm`. Returns when they have run. Exit code 1: there
+/// is no such hook, or one has failed; 7: timed out.
+#[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
+#[argh(subcommand, name = "test-alarm")]
+pub struct TestAlarmCommand {
+    /// the agent's socket, if several run (default: the only one)
+    #[argh(option)]
+    pub socket: Option<String>,
+}
+
+impl TestAlarmCommand {
+    const TOOL: &str = "quorate test-alarm";
+    /// Each hook has a time limit of its own.
+    const TIMEOUT_S: u64 = 300;
+
+    /// Sends the request, and waits for the hooks.
+    pub fn run(&self) -> Exit {
+        finish(Self::TOOL, Self::test(Client::new(self.socket.as_deref())))
+    }
+
+    fn test(agent: Client<'_>) -> Result<Exit, Failure> {
+        submit(agent, Request::TestAlarm)?;
+        let reply: Reply = Wait::new(Self::TOOL, Self::TIMEOUT_S).until_done(agent, || SocketQuery::HooksDone)?;
+        print_text(reply.text);
+        Ok(Exit::Ok)
+    }
+}
+
 /// Announce that this node may be paused, as in a live migration or a backup. Until the time is over it is not evicted
 /// for that, nor fenced if it dies. Returns when all members know. Exit code 1: refused; 7: a member has not answered
 /// in 10 s.

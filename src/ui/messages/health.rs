@@ -158,7 +158,8 @@ pub fn advise(snapshot: &Snapshot<'_>, reason: Reason, emit: Emit<'_>) -> fmt::R
             "the public example key is still accepted as `previous_key`. Remove it with another `config apply`"
         )),
         Trouble::HookFailed => emit(format_args!(
-            "hook[{}] has failed, so you may have missed a page. The agent's log says why",
+            "hook[{}] has failed, so you may have missed a page. The agent's log says why. After the fix, run \
+             `quorate test-alarm` or `quorate dismiss`",
             reason.index() + 1
         )),
         Trouble::Emulated => emit(format_args!("disks and reservations are emulated: nothing is actually fenced")),

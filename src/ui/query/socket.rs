@@ -28,6 +28,8 @@ pub enum SocketQuery<'a> {
     Answered(u64),
     /// Has this node left the cluster? A `reply::Left`.
     Left,
+    /// Have the hooks ended, and has each succeeded?
+    HooksDone,
     /// How far has this request about services come?
     Progress(ServiceCommand),
     /// Has the active configuration taken effect on this service?
@@ -99,6 +101,7 @@ impl<'a> SocketQuery<'a> {
             "data" => SocketQuery::DataDisks,
             "config running" => SocketQuery::ConfigRunning,
             "leaving" => SocketQuery::Left,
+            "hooks done" => SocketQuery::HooksDone,
             "system up" => SocketQuery::SystemUp,
             "system down" => SocketQuery::SystemDown,
             "config apply" => SocketQuery::ConfigApply(""),
@@ -157,6 +160,7 @@ impl<'a> SocketQuery<'a> {
             SocketQuery::Reached(_) | SocketQuery::Fenced(..) | SocketQuery::Answered(_) | SocketQuery::Left => false,
             SocketQuery::EventsSince(_) | SocketQuery::IsActive(_) | SocketQuery::ConfigRunning => false,
             SocketQuery::Progress(_) | SocketQuery::Settled(_) | SocketQuery::ServiceState(_) => false,
+            SocketQuery::HooksDone => false,
         }
     }
 }
@@ -172,6 +176,7 @@ impl Display for SocketQuery<'_> {
         match self {
             SocketQuery::Console(query) => query.fmt(f),
             SocketQuery::MayMount => f.write_str("may mount"),
+            SocketQuery::HooksDone => f.write_str("hooks done"),
             SocketQuery::Mount(directory) => write!(f, "mount {directory}"),
             SocketQuery::DataDisks => f.write_str("data"),
             SocketQuery::Forced(what) => write!(f, "forced {what}"),

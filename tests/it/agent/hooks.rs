@@ -101,6 +101,21 @@ fn a_page_gets_its_all_clear_after_all_nodes_have_crashed() {
 }
 
 #[test]
+fn a_test_alarm_pages_and_tells_whether_the_hook_has_failed() {
+    let script = "echo \"$QUORATE_HEALTH\" >> $0/$QUORATE_SELF; [ ! -e $0/broken ]";
+    let lab =
+        lab("hooks-test", 1, |dir| vec![hook(Kinds::NONE.with(Kind::Health), &["/bin/sh", "-c", script, dir], 10_000)]);
+    let _agent = lab.start(1);
+    wait_until("the node has joined", || lab.quorate(1, &["gate"]).0 == Some(0));
+    assert_eq!(lab.quorate(1, &["test-alarm"]).0, Some(0));
+    assert_eq!(events(&lab, 1)[0], "degraded");
+    wait_event(&lab, 1, 1, "ok");
+    fs::write(lab.dir.join("broken"), "").unwrap();
+    assert_eq!(lab.quorate(1, &["test-alarm"]).0, Some(1));
+    assert_eq!(lab.quorate(1, &["check"]).0, Some(1));
+}
+
+#[test]
 fn a_hanging_hook_is_killed_and_delays_no_other() {
     let lab = lab("hooks-hang", 1, |dir| {
         let gate = Kinds::NONE.with(Kind::Quorate).with(Kind::GateOpen);
@@ -148,7 +163,7 @@ fn a_hanging_hook_is_killed_and_delays_no_other() {
          check");
     at("hook[5] (/bin/sh): quorate killed by signal 11 after ");
     at("hook[6]: ,/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin");
-    assert!(lab.quorate(1, &["status"]).1.contains("Warning: hook[1] has failed"));
+    assert!(lab.quorate(1, &["status"]).1.contains("ALARM: hook[1] has failed"));
 }
 
 /// A logger that keeps the lines.

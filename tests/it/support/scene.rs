@@ -381,7 +381,7 @@ pub fn with_plocks<T>(
         mismatches: &[],
         is_init: true,
         in_kernel_domain: false,
-        failed_hook: None,
+        hooks: Default::default(),
         has_watchdog: true,
         fstab: &[],
         without_panic: None,
