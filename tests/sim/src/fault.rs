@@ -366,11 +366,13 @@ pub enum Accident {
     ForeignKey,
     /// Machines that were removed from the configuration boot from their old images.
     Retired,
+    /// One fault that lasts, and one routine command, which must not make it worse.
+    Command,
 }
 
 impl Accident {
     /// All accidents.
-    pub const ALL: [Accident; 7] = [
+    pub const ALL: [Accident; 8] = [
         Accident::Switch,
         Accident::SwitchWithDisks,
         Accident::Copy,
@@ -378,5 +380,6 @@ impl Accident {
         Accident::ForgedSector,
         Accident::ForeignKey,
         Accident::Retired,
+        Accident::Command,
     ];
 }

@@ -1,6 +1,6 @@
 //! Routine commands beside one fault: they stop nothing that would have run, and reset nobody.
 
-use quorate::base::directives::{Flags, Verb};
+use quorate::base::directives::Verb;
 use quorate::base::service::Operation::{Start, Stop};
 use quorate::cluster::leaving::Manner;
 use quorate::cluster::services::spec::ServiceSpec;
@@ -147,7 +147,8 @@ pub(super) fn s6_two_leaves_at_once_keep_the_quorum() {
 /// S6: a leave is refused if the view without the node could not become active.
 pub(super) fn s6_leave_is_refused_beside_a_dead_disk_or_a_pause() {
     let world = running_in(Options { data_disks: 2, ..Options::calm(3, true) }, &[web(&[2, 1])]);
-    let faults: [fn(&mut World); 2] = [pause_third, |world| (1..=3).for_each(|id| world.unplug_disk(node(id), 1, true))];
+    let faults: [fn(&mut World); 2] =
+        [pause_third, |world| (1..=3).for_each(|id| world.unplug_disk(node(id), 1, true))];
     for fault in faults {
         let mut world = world.clone();
         fault(&mut world);
@@ -186,4 +187,9 @@ pub(super) fn config_refusal_outlasts_the_node() {
     wait(&mut world, 30 * S);
     let status = world.status_of(node(1)).unwrap();
     assert_eq!((status.config.version, status.lacking_staged()), (1, set(&[3])));
+}
+
+/// HARM, TRUTH: one lasting fault and one command, in random worlds.
+pub(super) fn harm_and_truth_hold_beside_a_lasting_fault() {
+    check_seeds(Accident::Command, 150);
 }

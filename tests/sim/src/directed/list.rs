@@ -469,6 +469,7 @@ macro_rules! each_directed_scenario {
             s6_leave_is_refused_beside_a_dead_disk_or_a_pause,
             l1_shutdown_of_all_keeps_the_quorum_for_the_slowest,
             config_refusal_outlasts_the_node,
+            harm_and_truth_hold_beside_a_lasting_fault,
         }
     };
 }

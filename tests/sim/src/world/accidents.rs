@@ -28,6 +28,9 @@ impl World {
         let other_cluster = (accident == Accident::Replay).then(|| self.record_copied_cluster());
         self.expect_working(members, NEW_VIEW_WITHIN);
         self.counters.heal_us = 0;
+        if accident == Accident::Command {
+            return self.play_command();
+        }
         for _ in 0..2 {
             self.run_for_between(S, 3 * S);
             self.log(|| format!("*** {accident:?}"));
@@ -40,6 +43,7 @@ impl World {
                 Accident::ForgedSector => self.sector_is_forged(&mut members),
                 Accident::ForeignKey => self.stranger_registers(&mut members),
                 Accident::Retired => self.retired_machines_boot(&mut members),
+                Accident::Command => unreachable!("it is played above"),
             }
             self.run_to(self.now + AFTERMATH);
             self.expect_working(members, QUORUM_WITHIN);

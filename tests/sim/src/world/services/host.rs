@@ -80,6 +80,12 @@ impl Host {
         self.held.range(resources_of(spec)).any(|(_, held)| held.by_agent)
     }
 
+    /// Has the stop of one of its resources begun, and not succeeded?
+    pub(super) fn is_stopping(&self, spec: &ServiceSpec) -> bool {
+        let is_stop = |job: &Job| job.service == spec.id && job.operation == Operation::Stop;
+        self.jobs.iter().any(is_stop) || self.stuck.range(resources_of(spec)).next().is_some()
+    }
+
     pub(super) fn runs(&self, spec: &ServiceSpec) -> bool {
         resources_of(spec)
             .all(|resource| is_required(resource) || self.held.get(&resource).is_some_and(|held| held.works))
@@ -215,6 +221,7 @@ impl World {
                 (self.now >= job.deadline && !self.is_repairing(node, job)).then_some(Outcome::Failed(Fault::TimedOut));
             Some((*job, self.outcome(node, job).or(timeout)?))
         })?;
+        let works = !self.has_defect(node, resource, Defect::Crashes);
         let machine = &mut self.machines[node];
         let host = &mut machine.host;
         host.jobs.retain(|job| job.op != op);
@@ -223,7 +230,7 @@ impl World {
             return Some(Input::ResourceDone(op, Outcome::Failed(Fault::TimedOut)));
         }
         match (operation, outcome) {
-            (Operation::Start, Outcome::Done) => _ = host.held.entry(resource).and_modify(|held| held.works = true),
+            (Operation::Start, Outcome::Done) => _ = host.held.entry(resource).and_modify(|held| held.works = works),
             (Operation::Stop, Outcome::Done | Outcome::DoneAfterIoError) => {
                 _ = (host.held.remove(&resource), host.stuck.remove(&resource));
                 if self.has_writes_of(node, resource) {

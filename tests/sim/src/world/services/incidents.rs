@@ -37,6 +37,8 @@ pub enum Defect {
     Enabled,
     /// Its start makes progress, and does not end. A mount that is started already is marked as having errors.
     NeedsRepair,
+    /// It ends just after each start.
+    Crashes,
     /// Its check has this result.
     CheckSays(Fault),
 }
@@ -72,7 +74,7 @@ pub(super) enum Incident {
 pub(super) fn draw_incidents(rng: &mut Rng) -> Vec<Incident> {
     use Verb::{Drain, Forget, Freeze, Move, Restart, Start, Stop, Thaw, Undrain};
     let mut all = vec![Incident::Wedge, Incident::Shutdown, Incident::DeadPath, Incident::DeathOnDeadPath];
-    all.extend([Defect::Slow, Defect::Broken, Defect::NoLink].map(Incident::Defect));
+    all.extend([Defect::Slow, Defect::Broken, Defect::NoLink, Defect::Crashes].map(Incident::Defect));
     all.extend([Defect::NotMounted, Defect::SaysRunning, Defect::Enabled, Defect::NeedsRepair].map(Incident::Defect));
     all.extend([Fault::Upgrading, Fault::Upgraded].map(Defect::CheckSays).map(Incident::Defect));
     all.push(Incident::Stray);

@@ -7,6 +7,8 @@
 //! | `incidents` | faults of resources, shutdowns, and operators |
 //! | `safety` | V1 to V7, judged by the resources that are really active |
 //! | `progress` | MOVE: nothing is stopped without a reason; L2: every service that can run does run |
+//! | `truth` | TRUTH: the health and the answers to commands agree with the world |
+//! | `no_harm` | HARM: beside one lasting fault, a command stops no service and resets no node |
 
 use std::collections::BTreeSet;
 
@@ -20,9 +22,11 @@ use crate::rng::Rng;
 
 mod host;
 mod incidents;
+mod no_harm;
 mod progress;
 mod safety;
 mod specs;
+mod truth;
 
 pub(super) use host::Host;
 pub use incidents::Defect;

@@ -82,6 +82,7 @@ impl World {
             let unwanted = machine.host.specs.iter().filter(|spec| {
                 for_all
                     || (no_disk && is_stopped(spec))
+                    || view.members.iter().any(|by| self.has_pending_stop(by, spec.id))
                     || !lost.intersection(spec.disks).is_empty()
                     || self.is_unwanted(core, view, spec)
             });
@@ -91,6 +92,12 @@ impl World {
             reasons.answered_ms.insert(usize::from(*disk), outcome.is_ok().then_some(machine.stepped_ms));
         }
         self.machines[node].host.reasons = reasons;
+    }
+
+    /// Has an operator of this node typed a stop that still waits for its view, as beside a silent member?
+    fn has_pending_stop(&self, by: NodeId, service: ServiceId) -> bool {
+        let pending = self.machines[by.index()].node.as_ref().and_then(|core| core.pending_service_request());
+        pending.is_some_and(|request| (request.verb, request.service) == (Verb::Stop, service))
     }
 
     pub(super) fn may_be_tainted(&self, reasons: &Reasons) -> bool {

@@ -1,0 +1,262 @@
+//! HARM: one fault that lasts, one routine command, and no repair (`--accident command`).
+//!
+//! A copy of the world goes on without the command. Every service that runs there must run here too, and no more nodes
+//! may be reset here, unless the preview of the command has said so. `truth` watches both worlds.
+
+use quorate::base::directives::{ServiceRequest, Verb};
+use quorate::base::service::Operation;
+use quorate::base::{NodeId, NodeSet, ServiceId, ServiceSet};
+use quorate::cluster::leaving::Manner;
+use quorate::cluster::status::progress::Progress;
+use quorate::cluster::status::service::ServiceStatus;
+
+use super::Defect;
+use super::specs::{is_endpoint, is_required, resources_of};
+use super::truth::Truth;
+use crate::queue::{MS, Micros, S};
+use crate::report::Report;
+use crate::world::World;
+
+/// All services have started and passed their checks by then.
+const SETTLED: Micros = 30 * S;
+/// The cluster knows of the fault by then. A command cannot allow for one that comes later.
+const NOTICED: Micros = 8 * S;
+/// The time after the command. It exceeds the grace time of a service, and that of a leave.
+const WATCHED: Micros = 200 * S;
+/// Longer than the run, and as long as a pause that can be announced.
+const LASTING: Micros = 600 * S;
+/// A waiting command asks this often.
+const POLL: Micros = 250 * MS;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Lasting {
+    Nothing,
+    Off,
+    /// As announced.
+    Paused,
+    /// After an announcement of a pause.
+    DiesInPause,
+    DiskDead,
+    DiskDeadForAll,
+    /// Of two seconds, for all nodes. The taint lasts.
+    DiskBlip,
+    QdiskDeadForAll,
+    Resource(Defect),
+}
+
+impl Lasting {
+    const ALL: [Lasting; 12] = [
+        Lasting::Nothing,
+        Lasting::Off,
+        Lasting::Paused,
+        Lasting::DiesInPause,
+        Lasting::DiskDead,
+        Lasting::DiskDeadForAll,
+        Lasting::DiskBlip,
+        Lasting::QdiskDeadForAll,
+        Lasting::Resource(Defect::NoLink),
+        Lasting::Resource(Defect::Crashes),
+        Lasting::Resource(Defect::Fails(Operation::Start)),
+        Lasting::Resource(Defect::Hangs(Operation::Stop)),
+    ];
+
+    /// Nothing shows this fault before a command meets it. The service may then stay down, but no node is reset.
+    fn is_latent(self) -> bool {
+        matches!(self, Lasting::Resource(defect) if defect != Defect::NoLink)
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Command {
+    Request(NodeId, ServiceRequest),
+    Leave(NodeId),
+    /// Of a node that was off before the fault.
+    Boot(NodeId),
+    /// A change that touches no resource.
+    Apply,
+}
+
+/// The harm of which a command warns beforehand.
+#[derive(Debug, Clone, Copy, Default)]
+struct Preview {
+    /// The services that stay down.
+    down: ServiceSet,
+    /// A service "moves only after a wait or a fence".
+    names_a_fence: bool,
+}
+
+impl World {
+    /// Goes on from a cluster that has formed.
+    pub(in crate::world) fn play_command(mut self) -> Report {
+        let mut truth = Truth::default();
+        let spare = self.switch_a_spare_off();
+        self.watch(SETTLED, &mut truth, None);
+        let fault = self.services.rng.pick(&Lasting::ALL);
+        self.begin_lasting(fault);
+        let delay = NOTICED + self.services.rng.magnitude(MS, 60 * S);
+        self.watch(delay, &mut truth, None);
+
+        let (mut control, mut control_truth) = (self.clone(), truth.clone());
+        let command = self.draw_command(spare);
+        self.log(|| format!("*** {command:?}"));
+        let mut preview = self.preview(command);
+        let request = self.type_command(command);
+        self.watch(WATCHED, &mut truth, request);
+        control.watch(WATCHED, &mut control_truth, None);
+        if control.checker.violation.is_some() {
+            return control.finish();
+        }
+        let is_harmless = fault == Lasting::Nothing && preview.down.is_empty() && !control_truth.has_paged;
+        let paged = (is_harmless && truth.has_paged).then(|| "a false page".to_owned());
+        if fault.is_latent() {
+            preview.down = ServiceSet::ALL;
+        }
+        if let Some(harm) = self.harm_beside(&control, preview).or(paged) {
+            self.checker.fail("HARM", self.now, format!("{harm}, after {command:?} beside {fault:?}"));
+        }
+        self.finish()
+    }
+
+    fn harm_beside(&self, control: &World, preview: Preview) -> Option<String> {
+        let resets = |world: &World| world.counters.self_fences.values().sum::<u64>();
+        if resets(self) > resets(control) + u64::from(preview.names_a_fence) {
+            return Some(format!("needless resets: {:?}", self.counters.self_fences));
+        }
+        let is_lost = |spec| self.servers_of(spec).is_empty() && !control.servers_of(spec).is_empty();
+        let mut services = self.settings.services.iter().enumerate();
+        if let Some((index, _)) = services.find(|(index, spec)| !preview.down.contains(*index) && is_lost(spec)) {
+            return Some(format!("service {index} is down"));
+        }
+        (control.has_a_working_member() && !self.has_a_working_member()).then(|| "all members are blocked".into())
+    }
+
+    fn has_a_working_member(&self) -> bool {
+        let mut running = self.settings.nodes.iter().filter(|node| !self.is_paused(*node));
+        running.any(|node| {
+            self.machines[node.index()].node.as_ref().and_then(|core| core.followed()).is_some_and(|it| it.1)
+        })
+    }
+
+    /// Lets time pass under the eyes of `truth`. `waiting`: the request of a command that waits for its answer.
+    fn watch(&mut self, length: Micros, truth: &mut Truth, mut waiting: Option<(NodeId, ServiceRequest)>) {
+        for poll in 0..length / POLL {
+            self.run_to(self.now + POLL);
+            if poll % (S / POLL) == 0 {
+                self.judge_health(truth);
+            }
+            if let Some((by, request)) = waiting
+                && let Some(answer @ (Progress::Done | Progress::Failed)) = self.answer_to(by, request)
+            {
+                self.judge_answer(request, answer);
+                waiting = None;
+            }
+        }
+    }
+
+    /// In one of three worlds that can do without it, the last node is off.
+    fn switch_a_spare_off(&mut self) -> Option<NodeId> {
+        let spare = self.settings.nodes.iter().last()?;
+        if self.options.nodes < 3 || self.services.rng.below(3) != 0 {
+            return None;
+        }
+        self.power_off(spare);
+        Some(spare)
+    }
+
+    fn draw_running_node(&mut self) -> Option<NodeId> {
+        let running: Vec<NodeId> =
+            self.settings.nodes.iter().filter(|it| self.is_on(*it) && !self.is_paused(*it)).collect();
+        (!running.is_empty()).then(|| self.services.rng.pick(&running))
+    }
+
+    fn begin_lasting(&mut self, fault: Lasting) {
+        let Some(node) = self.draw_running_node() else { return };
+        let (all, disk) = (self.settings.nodes, self.services.rng.below(self.options.data_disks.into()) as usize);
+        self.log(|| format!("*** {fault:?} ({node}, disk {disk})"));
+        match fault {
+            Lasting::Nothing => {}
+            Lasting::Off => self.power_off(node),
+            Lasting::Paused | Lasting::DiesInPause => {
+                self.expect_pause(node, LASTING);
+                self.run_to(self.now + S);
+                if fault == Lasting::Paused { self.pause(node, true) } else { self.power_off(node) }
+            }
+            Lasting::DiskDead => self.unplug_disk(node, disk, true),
+            Lasting::DiskDeadForAll => all.iter().for_each(|node| self.unplug_disk(node, disk, true)),
+            Lasting::DiskBlip => self.unmap_disk(disk, self.now + 2 * S),
+            Lasting::QdiskDeadForAll => all.iter().for_each(|node| self.unplug_qdisk(node, true)),
+            Lasting::Resource(defect) => {
+                let nodes = self.services.rng.pick(&[NodeSet::of(node), all]);
+                let fits = |it: &u32| !is_required(*it) && (defect != Defect::NoLink || is_endpoint(*it));
+                let resources: Vec<u32> = self.settings.services.iter().flat_map(resources_of).filter(fits).collect();
+                if !resources.is_empty() {
+                    let resource = self.services.rng.pick(&resources);
+                    self.add_defect(defect, nodes, resource, LASTING);
+                }
+            }
+        }
+    }
+
+    fn draw_command(&mut self, spare: Option<NodeId>) -> Command {
+        let Some(by) = self.draw_running_node() else { return Command::Apply };
+        let named = self.draw_running_node();
+        let services: Vec<ServiceId> = self.settings.services.iter().map(|spec| spec.id).collect();
+        let service = self.services.rng.pick(&services);
+        let request = |verb, service, node| Command::Request(by, ServiceRequest { verb, service, node, force: false });
+        self.services.rng.pick(&[
+            request(Verb::Restart, service, None),
+            request(Verb::Move, service, None),
+            request(Verb::Move, service, named),
+            request(Verb::Start, service, None),
+            request(Verb::Stop, service, None),
+            request(Verb::Drain, ServiceId::NONE, named),
+            Command::Leave(by),
+            spare.map_or(Command::Leave(by), Command::Boot),
+            Command::Apply,
+        ])
+    }
+
+    /// By the questions that `ui::services::requests::evacuation` asks.
+    fn preview(&self, command: Command) -> Preview {
+        let mut preview = Preview::default();
+        let (by, node) = match command {
+            Command::Request(_, request) if request.verb == Verb::Stop => {
+                let index = self.settings.services.iter().position(|spec| spec.id == request.service);
+                return Preview { down: index.into_iter().collect(), ..preview };
+            }
+            Command::Request(by, ServiceRequest { verb: Verb::Drain, node: Some(node), .. }) => (by, node),
+            Command::Leave(node) => (node, node),
+            _ => return preview,
+        };
+        let core = self.machines[by.index()].node.as_ref();
+        let Some((status, overview)) = self.status_of(by).zip(core.and_then(|core| core.service_overview())) else {
+            return preview;
+        };
+        for service in ServiceStatus::all(&status, &overview).filter(|it| it.holders().contains(node)) {
+            preview.down.set(service.index(), service.next().is_none());
+            preview.names_a_fence |= service.tainted().contains(node);
+        }
+        preview
+    }
+
+    /// Returns the request whose answer the command waits for.
+    fn type_command(&mut self, command: Command) -> Option<(NodeId, ServiceRequest)> {
+        match command {
+            Command::Request(by, request) => {
+                let request = self.machines[by.index()].node.as_ref()?.may_request(request).ok()?;
+                return self.request_service(by, request).then_some((by, request));
+            }
+            Command::Leave(node) => {
+                if self.type_leave(node, Manner::IfHarmless, false) {
+                    self.keep_off(node);
+                }
+            }
+            Command::Boot(node) => self.power_on(node, 0),
+            Command::Apply => {
+                let number = self.make_configuration(|settings| settings.services[0].restart_window_ms += 1);
+                self.settings.nodes.iter().for_each(|node| self.give_configuration(node, number));
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,155 @@
+//! TRUTH: each node's health, and each command's answer, agree with the resources that really serve clients.
+//!
+//! The health and the answers are the product's own functions. The verdict on them uses no report and no plan.
+
+use std::collections::BTreeMap;
+
+use quorate::base::directives::{Flags, ServiceRequest, Verb};
+use quorate::base::{DiskSet, NodeId, NodeSet};
+use quorate::cluster::services::spec::ServiceSpec;
+use quorate::cluster::status::progress::{self, Progress};
+use quorate::cluster::status::service::{Condition, ServiceStatus};
+use quorate::health::{Facts, HostState, Onsets, Severity, Trouble};
+
+use super::Defect;
+use super::specs::{is_endpoint, is_required, resources_of};
+use crate::queue::{Micros, S};
+use crate::world::machine::Power;
+use crate::world::{World, node_id};
+
+/// A node knows by then that a service has failed: a round of checks with a timeout, and the spreading of the news.
+const KNOWN_WITHIN: Micros = 20 * S;
+/// The longest grace time of a service that is down after a fault (docs/guide/monitoring.md).
+const GRACE: Micros = 120 * S;
+/// A node knows by then that a service works: a round of checks, and the spreading of the news.
+const WELL_WITHIN: Micros = 10 * S;
+
+/// Whether a service serves clients, and since when that is so.
+#[derive(Debug, Clone, Copy)]
+struct Spell {
+    serves: bool,
+    since: Micros,
+}
+
+/// The memory of the judge.
+#[derive(Clone, Default)]
+pub(super) struct Truth {
+    /// By the position of the service.
+    spells: BTreeMap<usize, Spell>,
+    /// By machine and boot: when its gate was first seen open, and the memory of its health.
+    agents: BTreeMap<(usize, u32), (Micros, Box<Onsets>)>,
+    /// Some node's health was not `ok`.
+    pub has_paged: bool,
+}
+
+impl World {
+    /// The machines on which a client can use the service.
+    pub(super) fn servers_of(&self, spec: &ServiceSpec) -> NodeSet {
+        let serves = |node: usize| {
+            let machine = &self.machines[node];
+            let works = |resource| match resource {
+                _ if is_required(resource) => true,
+                _ if is_endpoint(resource) => self.has_lease(node) && !self.has_defect(node, resource, Defect::NoLink),
+                _ => !self.disks[self.disk_of(resource)].paths[node].unplugged,
+            };
+            machine.power == Power::On
+                && machine.host.runs(spec)
+                && !machine.host.is_stopping(spec)
+                && resources_of(spec).all(works)
+        };
+        (0..self.machines.len()).filter(|node| serves(*node)).map(node_id).collect()
+    }
+
+    /// Takes a look at the health of each node, as its agent does once a second.
+    pub(super) fn judge_health(&mut self, truth: &mut Truth) {
+        for (index, spec) in self.settings.services.iter().enumerate() {
+            let now = Spell { serves: !self.servers_of(spec).is_empty(), since: self.now };
+            let spell = truth.spells.entry(index).or_insert(now);
+            if spell.serves != now.serves {
+                *spell = now;
+            }
+        }
+        for node in 0..self.machines.len() {
+            if let Some(lie) = self.lie_of(node, truth) {
+                self.checker.fail("TRUTH", self.now, format!("n{} {lie}", node + 1));
+            }
+        }
+    }
+
+    fn lie_of(&self, node: usize, truth: &mut Truth) -> Option<String> {
+        let machine = &self.machines[node];
+        if machine.power != Power::On || !machine.marked || machine.asked_to_leave {
+            return None;
+        }
+        let (core, status) = (machine.node.as_ref()?, self.status(node)?);
+        let (joined, onsets) =
+            truth.agents.entry((node, machine.boot)).or_insert_with(|| (self.now, Onsets::NONE.into()));
+        let host = HostState { configured_disks: DiskSet::ALL, ..HostState::default() };
+        let (services, departures) = (core.service_overview(), core.departures());
+        let facts = Facts { status: &status, services, departures, timing: self.settings.timing, host };
+        onsets.update(&facts, machine.clock.ms(self.now));
+        let lasting = onsets.lasting();
+        let severity = lasting.troubles().severity();
+        truth.has_paged |= severity != Severity::Notice;
+        for service in ServiceStatus::all(&status, services.as_ref()?) {
+            let index = service.index();
+            let spell = truth.spells[&index];
+            let known_for = self.now - spell.since.max(*joined);
+            let is_wanted = !service.has(Flags::STOPPED | Flags::FROZEN);
+            // Without quorum a node is critical anyway, and knows only of itself.
+            if !is_wanted || !status.quorate {
+                continue;
+            }
+            if !spell.serves && known_for > KNOWN_WITHIN && service.condition() == Condition::Running {
+                return Some(format!("shows service {index} as running, {} s after its end", known_for / S));
+            }
+            if !spell.serves && known_for > KNOWN_WITHIN + GRACE && severity != Severity::Critical {
+                return Some(format!(
+                    "is {}, and service {index} has been down for {} s",
+                    severity.verdict(),
+                    known_for / S
+                ));
+            }
+            // A service that may use a dead disk is not checked, even if it uses another one just now.
+            let is_called_down = lasting.has(Trouble::ServiceDown.after(0).of_service(index));
+            if spell.serves && known_for > WELL_WITHIN && is_called_down && service.condition() != Condition::Unchecked
+            {
+                return Some(format!("says that service {index} is down, which has served for {} s", known_for / S));
+            }
+        }
+        None
+    }
+
+    /// The answer of a command that waits on node `by`, once a view has carried its request out.
+    pub(super) fn answer_to(&self, by: NodeId, request: ServiceRequest) -> Option<Progress> {
+        let (core, status) = (self.machines[by.index()].node.as_ref()?, self.status_of(by)?);
+        let overview = core.service_overview()?;
+        let is_carried_out = overview.view.directives.last.is_some_and(|last| (last.by, last.request) == (by, request));
+        if !is_carried_out || !progress::all_know(&status, &overview) {
+            return Some(Progress::Waiting);
+        }
+        let mut services = ServiceStatus::all(&status, &overview);
+        if request.verb == Verb::Drain {
+            return services.map(|service| progress::of_drain(true, request.node.unwrap_or(by), &service)).max();
+        }
+        Some(progress::of_service(request, &services.nth(overview.index(request.service)?)?))
+    }
+
+    /// Compares the first answer other than "waiting" with the world.
+    pub(super) fn judge_answer(&mut self, request: ServiceRequest, answer: Progress) {
+        let specs =
+            || self.settings.services.iter().filter(|spec| request.verb == Verb::Drain || spec.id == request.service);
+        let is_reached = specs().all(|spec| {
+            let holds = |node: NodeId| self.machines[node.index()].host.holds_part_of(spec);
+            match (request.verb, request.node) {
+                (Verb::Drain, node) => !node.is_some_and(holds),
+                (Verb::Stop, _) => !self.settings.nodes.iter().any(holds),
+                (Verb::Move, Some(node)) => self.servers_of(spec).contains(node),
+                _ => !self.servers_of(spec).is_empty(),
+            }
+        });
+        if is_reached != (answer == Progress::Done) {
+            self.checker.fail("TRUTH", self.now, format!("{request:?} is answered with {answer:?}"));
+        }
+    }
+}
