@@ -25,7 +25,10 @@ pub fn has_ended(state: &State, view: &View, node: NodeId) -> bool {
 
 /// The nodes with an evicted incarnation whose abort may still be running on this disk.
 fn unaborted(state: &State, view: &View, disk: &DataDisk) -> NodeSet {
-    let candidates = match disk.slow_abort().filter(|_| disk.supports_abort()) {
+    if !disk.supports_abort() {
+        return NodeSet::EMPTY;
+    }
+    let candidates = match disk.slow_abort() {
         None => NodeSet::EMPTY,
         // A write can outlast its machine in the target, so a member's earlier incarnation is asked about too.
         Some(slow) if slow.in_order => view.victims.union(view.members),

@@ -50,7 +50,7 @@ fn permit_aside(cx: &Cx, state: &State, disk: &DataDisk) -> Option<Permit> {
             only_reads: false,
             register: !disk.was_registered(),
             unregister: !is_final && disk.has_lost_access(cx.identity()),
-            fence: returned_keys::removal(cx, state, disk.index().into()).filter(|_| is_registered),
+            fence: if is_registered { returned_keys::removal(cx, state, disk.index().into()) } else { None },
             ..reads
         }),
         DiskRole::Pending => Some(reads),
@@ -61,11 +61,11 @@ fn permit_aside(cx: &Cx, state: &State, disk: &DataDisk) -> Option<Permit> {
 
 /// The context in which the answer of this disk is judged.
 pub fn disk_context(cx: &Cx, state: &State, index: usize) -> DiskContext {
-    let members = state.member.committed().into_iter().flat_map(|view| {
+    let disk = &state.disks[index];
+    let view = if disk.is_active() { state.member.committed() } else { None };
+    let members = view.into_iter().flat_map(|view| {
         view.members.iter().filter(|node| *node != cx.me() && state.peers.is_member_of(cx, view, *node))
     });
-    let disk = &state.disks[index];
-    let members = members.filter(|_| disk.is_active());
     DiskContext {
         own: cx.identity(),
         starting: cx.is_starting(),

@@ -40,7 +40,10 @@ pub fn missing(cx: &Cx, state: &State) -> Option<ConfigStamp> {
 /// could form a cluster of their own by its votes. So a removed node neither proposes nor promises before it has a
 /// later configuration. A warm node ignores removal notices, because their sender may have a wrong image.
 pub fn removed(cx: &Cx, state: &State) -> Option<ConfigStamp> {
-    state.configs.removed_by(cx).filter(|_| !state.member.is_warm())
+    if state.member.is_warm() {
+        return None;
+    }
+    state.configs.removed_by(cx)
 }
 
 /// The answer to a frame of a node that is not in the configuration, since it may have booted from an old image. `None`
@@ -77,8 +80,9 @@ pub fn foreign(cx: &Cx, state: &State, node: NodeId) -> Option<ConfigStamp> {
 /// `wanted`: the node has asked for it, so it may replace a later one.
 pub fn may_stage(cx: &Cx, state: &State, next: &Settings, wanted: bool) -> bool {
     let (configs, config) = (&state.configs, next.stamp());
-    let held = state.acceptor.accepted().filter(|_| state.acceptor.phase() == Phase::Accepted);
-    let pending = held.is_some_and(|held| configs.changes_to_staged(cx, &held.view));
+    let is_undecided = state.acceptor.phase() == Phase::Accepted;
+    let pending =
+        is_undecided && state.acceptor.accepted().is_some_and(|held| configs.changes_to_staged(cx, &held.view));
     let later = config.version > configs.staged_stamp().version || (wanted && !configs.is_staged(config));
     !pending && later && cx.settings.may_become(next, cx.me())
 }
@@ -93,9 +97,8 @@ pub fn knows_a_view(cx: &Cx, state: &State) -> bool {
 pub fn may_activate(cx: &Cx, state: &State, founders: Option<ConfigStamp>) -> bool {
     let active = named(cx, state).into_iter().chain(state.configs.in_promises()).map(|named| named.active);
     let is_run = |config: &ConfigStamp| cx.others().iter().any(|peer| of(cx, state, peer).0 == *config);
-    active
-        .chain(founders.filter(is_run).filter(|_| !knows_a_view(cx, state)))
-        .any(|config| state.configs.is_staged(config))
+    let founders = if knows_a_view(cx, state) { None } else { founders.filter(is_run) };
+    active.chain(founders).any(|config| state.configs.is_staged(config))
 }
 
 /// The votes for a view that changes from `view` to the staged configuration. `None` if that has to wait: it must not

@@ -34,7 +34,10 @@ pub fn has_left(state: &State, gone: EvictionRequest) -> bool {
 
 /// Do all members of the view leave? Then none will propose a view without the others.
 pub fn all_leave(cx: &Cx, state: &State) -> bool {
-    let Some(view) = state.member.joined(cx).filter(|_| is_ready_to_leave(state)) else { return false };
+    if !is_ready_to_leave(state) {
+        return false;
+    }
+    let Some(view) = state.member.joined(cx) else { return false };
     let mut others = view.members.iter().filter(|node| *node != cx.me());
     others.all(|node| has_left(state, EvictionRequest { node, incarnation: view.incarnations.of(node) }))
 }

@@ -118,7 +118,10 @@ pub fn may_follow(cx: &Cx, state: &State, view: &View, next: &Settings) -> bool 
 /// May this node take its key from a disk that was removed? The reservation goes with the holder's key, so that one
 /// stays while an evicted incarnation may be alive: it may have dirty pages for the disk.
 pub fn may_unregister(cx: &Cx, state: &State, disk: &DataDisk) -> bool {
-    let Some(view) = present_view(cx, state).filter(|_| state.member.is_active()) else { return false };
+    if !state.member.is_active() {
+        return false;
+    }
+    let Some(view) = present_view(cx, state) else { return false };
     let is_known = disk.was_read_since_preempt() && !disk.reservation_is_old();
     let holds = disk.reservation().is_some_and(|held| held.key == cx.own_key());
     disk.registration() != Registration::InFlight
@@ -205,13 +208,14 @@ pub fn users_of_dropped(cx: &Cx, state: &State, view: &View) -> NodeSet {
 
 /// `View::disks` for `next`, the successor of `base`.
 pub fn of_next_view(cx: &Cx, state: &State, base: Option<&View>, next: &View) -> DiskChanges {
-    let staged = state.configs.staged().filter(|_| next.config != cx.config);
+    let staged = if next.config == cx.config { None } else { state.configs.staged() };
     let list = staged.map_or(&cx.settings.data_disks, |staged| &staged.data_disks);
     let kept = cx.settings.data_disks.kept_in(list);
     let DiskChanges { mut pending, mut dropped, .. } = base.map_or(DiskChanges::NONE, |base| base.disks);
     match base {
         Some(base) if base.config != next.config && staged.is_some() => {
-            (pending, dropped) = (pending.union(list.indices().without(kept)), dropped.intersection(kept));
+            pending = pending.union(list.indices().without(kept));
+            dropped = dropped.intersection(kept);
         }
         Some(base) if staged.is_none() && may_activate(cx, state, base, next.members) => pending = DiskSet::EMPTY,
         _ => {}

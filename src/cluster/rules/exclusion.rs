@@ -55,8 +55,10 @@ pub fn is_final(cx: &Cx, state: &State, exclusion: PendingExclusion) -> bool {
 /// needs its key. It stops once a view excludes it.
 pub fn key_given_up(cx: &Cx, state: &State) -> Option<u8> {
     let is_late = |since_ms: u64| cx.now_ms - since_ms > cx.fence_timeout_ms();
-    let disk = state.disks.iter().find(|disk| disk.own_key_lost_ms().is_some_and(is_late));
-    disk.filter(|_| !state.member.is_leaving()).map(DataDisk::index)
+    if state.member.is_leaving() {
+        return None;
+    }
+    state.disks.iter().find(|disk| disk.own_key_lost_ms().is_some_and(is_late)).map(DataDisk::index)
 }
 
 /// Is this node's unreadable slot void? A view that was committed without the quorum disk supersedes every promise in

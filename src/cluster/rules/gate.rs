@@ -29,13 +29,21 @@ pub fn of_coordinator(cx: &Cx, state: &State) -> Option<GatePermit> {
 
 /// The permit of any other member, by this answer of the coordinator.
 pub fn of_member(cx: &Cx, state: &State, id: ViewId, nonce: Nonce) -> Option<GatePermit> {
-    permit(cx, state).filter(|_| answer_is_current(cx, state, id, nonce))
+    if !answer_is_current(cx, state, id, nonce) {
+        return None;
+    }
+    permit(cx, state)
 }
 
 /// Both permits require that the gate is closed, and this node is a registered member of an active view.
 fn permit(cx: &Cx, state: &State) -> Option<GatePermit> {
-    let view = state.member.joined(cx).filter(|_| state.member.is_active() && !state.member.gate_is_open())?;
-    let view = Some(view).filter(|_| disk_changes::has_cut_off(cx, state))?;
+    let view = state.member.joined(cx)?;
+    if !state.member.is_active() || state.member.gate_is_open() {
+        return None;
+    }
+    if !disk_changes::has_cut_off(cx, state) {
+        return None;
+    }
     register::can_write_everywhere(cx, state).then_some(GatePermit(view.id))
 }
 

@@ -241,7 +241,10 @@ pub fn unanswered(cx: &Cx, state: &State) -> Option<(NodeSet, Message)> {
 /// message, it stages no later configuration.
 fn missed_abandonment(cx: &Cx, state: &State) -> Option<(NodeSet, Message)> {
     state.proposer.leading()?;
-    let held = state.acceptor.accepted().filter(|_| state.acceptor.phase() == Phase::Abandoned)?;
+    if state.acceptor.phase() != Phase::Abandoned {
+        return None;
+    }
+    let held = state.acceptor.accepted()?;
     let has_staged = |node: &NodeId| configs::of(cx, state, *node).1 == held.view.config;
     Some((state.peers.alive().iter().filter(has_staged).collect(), Message::Abandoned { id: held.view.id }))
 }

@@ -101,7 +101,7 @@ fn of_disk(cx: &Cx, state: &State, view: &View, index: usize) -> Proof {
     // On LIO this node has to register again once its own earlier key is gone, which it cannot do as the holder.
     // Then come the keys of machines that have rebooted, which `of_keys` may remove before the first disk has decided.
     let of_rebooted = disk.keys().iter().copied().filter(|key| is_superseded(cx, view, *key));
-    let first = disk.earlier_keys_of(cx.identity()).chain(of_rebooted).next().filter(|_| disk.is_lio());
+    let first = if disk.is_lio() { disk.earlier_keys_of(cx.identity()).chain(of_rebooted).next() } else { None };
     if let Some(victim) = first.or(disk.keys().iter().copied().find(is_no_member)) {
         // A key that this view does not evict needs a new view first.
         let evicted = may_preempt(cx, state, view, victim);

@@ -11,7 +11,10 @@ use crate::disk::NodeFlags;
 
 /// The committed view, if this node coordinates it and has not proposed the next one.
 pub fn led_view(state: &State) -> Option<&View> {
-    let activation = state.proposer.activation().filter(|_| state.proposer.outstanding().is_none())?;
+    if state.proposer.outstanding().is_some() {
+        return None;
+    }
+    let activation = state.proposer.activation()?;
     state.member.committed().filter(|view| view.id == activation.id())
 }
 

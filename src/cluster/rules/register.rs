@@ -93,7 +93,10 @@ pub fn calm_ms(cx: &Cx, state: &State) -> Option<u64> {
 /// Would the reservation of the shared LUN refuse the next write to the quorum disk? True if it refused the last one,
 /// unless this node has since registered or the reservation was released.
 pub fn slot_would_be_refused(cx: &Cx, state: &State) -> bool {
-    let Some(op) = state.qdisk.refused_write().filter(|_| cx.settings.shares_lun) else { return false };
+    if !cx.settings.shares_lun {
+        return false;
+    }
+    let Some(op) = state.qdisk.refused_write() else { return false };
     let disk = &state.disks[SHARED_DISK];
     !disk.registration().exists() && !disk.is_unreserved_since(op)
 }

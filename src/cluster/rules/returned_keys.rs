@@ -25,11 +25,13 @@ pub fn on_disk(cx: &Cx, state: &State, index: usize) -> impl Iterator<Item = (Pr
 /// loop. Under a view that is not active yet, its coordinator's proof removes the key.
 pub fn removal(cx: &Cx, state: &State, index: usize) -> Option<PrCommand> {
     let disk = &state.disks[index];
-    let view = state.member.committed().filter(|_| state.member.works_under_active_view())?;
+    if !state.member.works_under_active_view() || !disk.was_read_since_preempt() {
+        return None;
+    }
+    let view = state.member.committed()?;
     // On a pending disk of LIO this node has to register again once its own earlier key is gone. It could not do that
     // as the holder, which it becomes by removing the holder's key.
-    let own_first = on_disk(cx, state, index).filter(|(_, node, _)| *node == cx.me()).chain(on_disk(cx, state, index));
-    let mut keys = own_first.filter(|_| disk.was_read_since_preempt());
+    let mut keys = on_disk(cx, state, index).filter(|(_, node, _)| *node == cx.me()).chain(on_disk(cx, state, index));
     let (key, ..) = keys.find(|(_, node, _)| !register::members_beside_earlier_key(cx, state, view).contains(*node))?;
     Some(disk.preempt(cx.own_key(), key))
 }
