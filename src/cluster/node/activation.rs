@@ -72,7 +72,7 @@ impl Node {
         Proof::Done
     }
 
-    /// Activates a view whose victims are proven fenced, once its members have acknowledged it.
+    /// Activates a view whose victims are proven fenced, once its members have acknowledged it. Rules R22 and R23.
     fn activation(&mut self, view: &View, step: &mut Step<'_>) {
         let acknowledged = register::unacknowledged(&self.cx, &self.state, view).is_empty();
         if acknowledged && self.leadership_check(view, CheckFor::Activation, step) {
@@ -162,6 +162,7 @@ impl Node {
     }
 
     /// Answers the reports that have arrived. One leadership check and one read of the keys serve all of them together.
+    /// Rule R24.
     fn poll_joins(&mut self, view: &View, step: &mut Step<'_>) {
         if self.state.proposer.activation().and_then(Activation::joiners_keys_after).is_none() {
             let waiting = gate::waiting_members(&self.cx, &self.state, view);

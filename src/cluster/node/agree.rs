@@ -71,7 +71,7 @@ impl Node {
         step.progressed = true;
     }
 
-    /// Sends the answers that are on the quorum disk, or need not be.
+    /// Sends the answers that are on the quorum disk, or need not be. Rule R2.
     pub(super) fn flush_answers(&mut self, step: &mut Step<'_>) {
         let written = self.state.qdisk.stored_version(&self.cx);
         while let Some((to, request)) = self.state.acceptor.next_answer(written) {
@@ -261,7 +261,7 @@ impl Node {
         self.queue_answer(self.cx.me(), ProposerRequest::Accept { round, id: view.id }, step);
     }
 
-    /// Counts an acceptance, for the proposal or for a leadership check.
+    /// Counts an acceptance, for the proposal or for a leadership check. Rule R4.
     fn on_accepted(&mut self, from: NodeId, round: u32, id: ViewId, flags: NodeFlags, step: &mut Step<'_>) {
         let (Node { cx, state, policy, .. }, warm) = (self, flags.contains(NodeFlags::WARM));
         if state.proposer.leading().map(Leading::term) != Some(id.term) || !paxos::may_count(cx, state, from, warm) {

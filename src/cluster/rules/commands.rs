@@ -8,7 +8,7 @@ use crate::cluster::status::DiskRole;
 use crate::scsi::PrCommand;
 
 /// The permit for the next command to a disk; `None` if it may get none. `early`: see `register::may_register`.
-/// `proof`: the command that the proof of a view needs on this disk.
+/// `proof`: the command that the proof of a view needs on this disk. Rule R10.
 pub fn permit(cx: &Cx, state: &State, index: usize, early: bool, proof: Option<PrCommand>) -> Option<Permit> {
     let disk = &state.disks[index];
     // The others remove the key of a node that leaves, and a late REGISTER would bring it back.

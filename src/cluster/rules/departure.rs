@@ -79,6 +79,7 @@ pub fn reason(
 ///
 /// A node with an open gate has missed none: a view is activated only when that node has acknowledged it or was fenced.
 /// Any other node knows all writers only of a base that was activated, and only if no later view may be forgotten.
+/// Rule R21.
 pub fn knows_all_writers(state: &State, base: Option<&View>, view: &View) -> bool {
     let has_active_base = base.is_some_and(|base| state.member.has_activated(base));
     state.member.gate_is_open() || (has_active_base && view.forgotten.is_empty())

@@ -35,7 +35,7 @@ pub fn of_member(cx: &Cx, state: &State, id: ViewId, nonce: Nonce) -> Option<Gat
     permit(cx, state)
 }
 
-/// Both permits require that the gate is closed, and this node is a registered member of an active view.
+/// Both permits require that the gate is closed, and this node is a registered member of an active view. Rule R25.
 fn permit(cx: &Cx, state: &State) -> Option<GatePermit> {
     let view = state.member.joined(cx)?;
     if !state.member.is_active() || state.member.gate_is_open() {

@@ -10,7 +10,7 @@ use crate::cluster::state::disks::DataDisk;
 use crate::wire::Message;
 
 /// The incarnation of this boot, once every source of earlier ones has responded or timed out. If it would overflow,
-/// the node never starts.
+/// the node never starts. Rules R26 and R27.
 pub fn choose(cx: &Cx, state: &State) -> Option<Incarnation> {
     assert!(!cx.has_incarnation(), "a boot has one incarnation");
     let asked_peers = state.startup.has_seen_all_peers(cx) || cx.waited_ms() >= cx.inquiry_ms();

@@ -63,7 +63,7 @@ pub fn build(
     Some(view).filter(|view| cx.is_member_of(view))
 }
 
-/// May the present incarnation of this node be a member of a view under `config` that follows `base`?
+/// May the present incarnation of this node be a member of a view under `config` that follows `base`? Rule R8.
 fn may_join(cx: &Cx, state: &State, base: Option<&View>, node: NodeId, config: ConfigStamp) -> bool {
     let was_evicted = base.is_some_and(|base| !base.may_admit(node, state.peers.incarnation_of(cx, node)));
     // A view cannot admit a node that already runs in a later incarnation: it would have to evict both.
@@ -92,7 +92,7 @@ pub fn key_owners(cx: &Cx, state: &State, members: NodeSet) -> impl Iterator<Ite
     state.disks.owners(cx).chain(on_pending.filter(move |(node, _)| !members.contains(*node)))
 }
 
-/// The nodes that must be proven fenced before the next view is active.
+/// The nodes that must be proven fenced before the next view is active. Rule R7.
 fn victims(cx: &Cx, state: &State, base: Option<&View>, members: NodeSet) -> NodeSet {
     let mut victims = base.map_or(NodeSet::EMPTY, |base| {
         // The victims of an active view are fenced.
@@ -104,6 +104,7 @@ fn victims(cx: &Cx, state: &State, base: Option<&View>, members: NodeSet) -> Nod
 }
 
 /// The next view's sequence number: above that of the base and of every proposal in this term. `None` on overflow.
+/// Rule R9.
 fn sequence(leading: &Leading, incarnations: &Incarnations, holds_qdisk: bool) -> Option<u64> {
     let mut sequence = leading.last_sequence().checked_add(1)?;
     if !holds_qdisk {

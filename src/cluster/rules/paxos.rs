@@ -34,7 +34,7 @@ pub fn judge_prepare(cx: &Cx, state: &State, from: NodeId, term: Term, welcome: 
     if term < state.acceptor.promised() || !welcome { Reply::Refuse } else { Reply::Grant }
 }
 
-/// Judges the request to accept a view. `welcome`: as for `judge_prepare`; it matters only for a new term.
+/// Judges the request to accept a view. `welcome`: as for `judge_prepare`; it matters only for a new term. Rule R1.
 pub fn judge_accept(cx: &Cx, state: &State, from: NodeId, view: &View, welcome: bool) -> Reply {
     let (term, promised) = (view.id.term, state.acceptor.promised());
     // This node must have the view's configuration, which determines whose votes count.
@@ -184,7 +184,7 @@ fn qdisk_confirms(cx: &Cx, state: &State, view: &View, version: u64) -> bool {
     cx.score_ok() && state.qdisk.confirms_view(version, view)
 }
 
-/// Has a quorum accepted the proposal?
+/// Has a quorum accepted the proposal? Rule R6.
 pub fn is_committed(cx: &Cx, state: &State, proposal: &Proposal, tally: &Tally) -> bool {
     let view = &proposal.view;
     let votes = Votes { qdisk: view.holds_qdisk && qdisk_confirms(cx, state, view, tally.version), ..tally.votes };
@@ -198,7 +198,7 @@ pub fn is_committed(cx: &Cx, state: &State, proposal: &Proposal, tally: &Tally) 
 }
 
 /// Does a leadership check of this view have to ask other nodes? The quorum disk alone is enough only if it makes a
-/// quorum with this node. Otherwise the others may have won a term without either of the two.
+/// quorum with this node. Otherwise the others may have won a term without either of the two. Rule R14.
 pub fn check_needs_nodes(cx: &Cx, view: &View) -> bool {
     let alone = Votes { warm: NodeSet::of(cx.me()), cold: NodeSet::EMPTY, qdisk: true };
     !view.holds_qdisk || !is_quorum(&cx.settings, alone, false)

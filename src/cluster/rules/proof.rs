@@ -49,6 +49,7 @@ pub enum Late {
 }
 
 /// The state of the proof, the disks on which it is complete, and the commands that the others get at the same time.
+/// Rule R19.
 pub fn of_keys(cx: &Cx, state: &State, view: &View) -> (Proof, DiskSet, Commands) {
     assert!(register::is_registered(state), "only a registered node can fence");
     let (mut all, mut fenced, mut commands) = (Proof::Done, DiskSet::EMPTY, Commands::new());
@@ -75,7 +76,7 @@ fn is_superseded(cx: &Cx, view: &View, key: PrKey) -> bool {
 }
 
 /// The next step of the proof for one data disk. It is done once the keys of all registered members are on the disk and
-/// no others, and a member holds the reservation.
+/// no others, and a member holds the reservation. Rules R15 and R17.
 fn of_disk(cx: &Cx, state: &State, view: &View, index: usize) -> Proof {
     let (disk, cluster) = (&state.disks[index], cx.settings.cluster);
     let activation = state.proposer.activation().expect("only the coordinator proves");
@@ -133,7 +134,7 @@ fn may_preempt(cx: &Cx, state: &State, view: &View, key: PrKey) -> bool {
 }
 
 /// Members whose key was missing from this disk's last READ KEYS although they had already registered or opened their
-/// gate. Excludes members ordered to register again, since their keys will return.
+/// gate. Excludes members ordered to register again, since their keys will return. Rule R18.
 pub fn missing_keys(cx: &Cx, state: &State, view: &View, disk: &DataDisk) -> NodeSet {
     if disk.keys_are_cleared() {
         return NodeSet::EMPTY;
@@ -174,7 +175,7 @@ fn predate(
     })
 }
 
-/// The first reason why a victim of the view that this node leads may still write, apart from its key.
+/// The first reason why a victim of the view that this node leads may still write, apart from its key. Rule R20.
 pub fn late_writers(cx: &Cx, state: &State, view: &View) -> Option<Late> {
     let unaborted = aborts::unaborted_victims(cx, state, view);
     if !unaborted.is_empty() {

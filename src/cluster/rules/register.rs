@@ -39,7 +39,7 @@ pub fn unacknowledged(cx: &Cx, state: &State, view: &View) -> NodeSet {
 }
 
 /// May this node send a REGISTER to this disk now? Members of a committed view may, even before the activation, because
-/// a coordinator has to be registered to fence. `early`: it is this node's turn to register without a view.
+/// a coordinator has to be registered to fence. `early`: it is this node's turn to register without a view. Rule R11.
 pub fn may_register(cx: &Cx, state: &State, index: usize, early: bool) -> bool {
     // The next read either lists the key of that peer, or refuses the disk.
     if state.disks[index].may_be_another_disk() && peer_key_expected_after(cx, state, index).is_some() {

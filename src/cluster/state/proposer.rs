@@ -378,7 +378,7 @@ impl Proposer {
 
     // ---- from the commit to the activation --------------------------------------------------------------------------
 
-    /// Begins the proof, unless it has begun. Keys that were read up to the operation `op` do not count.
+    /// Begins the proof, unless it has begun. Keys that were read up to the operation `op` do not count. Rule R16.
     pub fn begin_proof(&mut self, op: Op) -> &Activation {
         let activation = &mut self.leading_mut().activation;
         activation.keys_after.get_or_insert([op; DATA_DISKS_MAX]);
@@ -433,7 +433,7 @@ impl Proposer {
     }
 }
 
-/// The higher of two views.
+/// The higher of two views. Rule R5.
 pub fn higher<'a>(one: Option<&'a View>, other: Option<&'a View>) -> Option<&'a View> {
     match (one, other) {
         (Some(one), Some(other)) => Some(if other.id > one.id { other } else { one }),

@@ -226,3 +226,35 @@ fn transcripts_show_the_real_question() {
     }
     assert_none("no command asks this", wrong);
 }
+
+/// The comment of the function that a mutant edits first.
+fn comment_at_mutant(table: &str, mutant: &str) -> String {
+    let entry = table.split_once(&format!("\nmutant {mutant}\n")).unwrap().1.replace("\n ", " ");
+    let value = |key| entry.lines().find_map(|line| line.strip_prefix(key)).unwrap();
+    let squeezed = |text: &str| text.replace([' ', '\n', '«', '»'], "");
+    let source = fs::read_to_string(value("file ")).unwrap();
+    let lines: Vec<&str> = source.lines().collect();
+    let mut before = squeezed(&source).find(&squeezed(value("find "))).unwrap() as isize;
+    let count = lines.iter().position(|line| {
+        before -= squeezed(line).len() as isize;
+        before < 0
+    });
+    let upwards = lines[..=count.unwrap()].iter().rev().map(|line| line.trim_start());
+    let above = upwards.skip_while(|line| !line.starts_with("fn ") && !line.contains(" fn ")).skip(1);
+    above.take_while(|line| line.starts_with("///")).collect()
+}
+
+#[test]
+fn the_function_that_enforces_a_rule_carries_its_number() {
+    let [protocol, table] =
+        ["docs/internals/PROTOCOL.md", "tests/mutants/table.txt"].map(|it| fs::read_to_string(it).unwrap());
+    let rules: Vec<&str> = protocol.split("\n- **R").skip(1).collect();
+    let unmarked = rules.iter().filter_map(|rule| {
+        let number = format!("R{}", rule.split_once('*').unwrap().0);
+        let mutant = rule.split_once("mutant `").unwrap().1.split_once('`').unwrap().0;
+        let is_marked = comment_at_mutant(&table, mutant).split([' ', ',', '.']).any(|word| word == number);
+        (!is_marked).then_some(number)
+    });
+    assert!(rules.len() >= 27);
+    assert_none("rules that no comment names", unmarked.collect());
+}

@@ -224,7 +224,7 @@ impl Qdisk {
     }
 
     /// Has a cycle that wrote `version`, or a later one, found no promise above `term`, and no damaged slot? This is
-    /// one phase of Disk Paxos.
+    /// one phase of Disk Paxos. Rule R3.
     pub fn confirms(&self, version: u64, term: Term) -> bool {
         self.header_fault.is_none()
             && self.error.is_none()

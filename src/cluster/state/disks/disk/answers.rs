@@ -205,7 +205,7 @@ impl DataDisk {
         self.judge_missing_key(op, context, step)
     }
 
-    /// READ KEYS `op` did not list this node's key. Decides whether the node was fenced.
+    /// READ KEYS `op` did not list this node's key. Decides whether the node was fenced. Rule R13.
     fn judge_missing_key(&mut self, op: Op, context: &DiskContext, step: &mut Step<'_>) -> Consequence {
         let expected = match self.own.registration {
             Registration::Verified => true,

@@ -120,6 +120,7 @@ impl DataDisk {
     }
 
     /// Handles the failure of a command that concerns this node's registration. `None`: the error is due to the path.
+    /// Rule R12.
     fn registration_failed(&mut self, op: Op, command: PrCommand, error: PrError) -> Option<Consequence> {
         match (command, error) {
             (PrCommand::Register { .. } | PrCommand::Unregister { .. }, error) if error.outcome_unknown() => {
