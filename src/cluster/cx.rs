@@ -27,6 +27,8 @@ pub struct Cx {
     pub config: ConfigStamp,
     pub score: Score,
     pub reads: Reads,
+    /// See `Event::MissesLargeFrames`.
+    pub misses_large_frames: bool,
     /// The last test of the clients' network.
     pub uplink: Uplink,
     /// Those of `RUNS_SERVICES` and `HAS_LOCKSPACES` that held after the last poll.
@@ -73,6 +75,7 @@ impl Cx {
             settings,
             score: Score { sum: u16::MAX, passed_ms: None },
             reads: Reads::default(),
+            misses_large_frames: false,
             uplink: Uplink { grade: Grade::Good, tested_ms: u64::MAX },
             load: NodeFlags::empty(),
             ended: None,

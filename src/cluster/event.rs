@@ -91,6 +91,8 @@ pub enum Event<'a> {
     /// This node has to leave. Nothing on the machine can write to the shared disks any more. It leaves even if the
     /// others lose quorum; `Node::may_leave` checks for that in advance.
     Leave,
+    /// Whether the small frames of every peer arrive, and their large ones do not.
+    MissesLargeFrames(bool),
     /// The heuristics' score changed.
     Score(Score),
     /// The data disks answer the agent's own reads in another way than before.

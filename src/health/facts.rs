@@ -44,6 +44,10 @@ pub struct HostState {
     pub failed_nodes: NodeSet,
     /// The peers that are heard on only one of two networks.
     pub on_one_network: NodeSet,
+    /// Those of them that are silent on the first network, which is the only one of the kernel's locks.
+    pub off_first_network: NodeSet,
+    /// The peers whose small frames arrive, and whose large ones do not.
+    pub large_frames_lost: NodeSet,
     /// The nodes whose frames are refused.
     pub mismatched: NodeSet,
     /// The data disks of the configuration.

@@ -60,6 +60,7 @@ troubles! {
     ViewNotActive, "view-not-active", Critical, "the new view is not active";
     Mount, "mount", Critical, "a file system is not mounted";
     Lockspace, "lockspace", Critical, "a lockspace grants no locks";
+    LockNetwork, "lock-network", Critical, "the network of the file systems' locks fails";
     LocksStalled, "locks-stalled", Critical, "requests for POSIX locks are not answered";
     ServiceDown, "service-down", Critical, "a service is not running";
     ReturnedKey, "returned-key", Critical, "a fenced node may have written";
@@ -72,6 +73,7 @@ troubles! {
     Score, "score", Degraded, "the heuristics fail";
     Network, "network", Degraded, "the clients' network fails";
     HeartbeatPath, "heartbeat-path", Degraded, "one of two heartbeat networks fails";
+    LargeFrames, "large-frames", Degraded, "the network drops large frames";
     Paths, "paths", Degraded, "a data disk has paths that are not in use";
     DiskChange, "disk-change", Degraded, "a change of the data disks is not finished";
     ChangePending, "change-pending", Degraded, "a new configuration has not become active";

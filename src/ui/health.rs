@@ -35,6 +35,8 @@ pub fn facts<'a>(snapshot: &Snapshot<'a>) -> Facts<'a> {
         locks_are_scarce: shortage(snapshot).is_some(),
         failed_nodes: agent.failures.iter().filter(is_latest).map(|failure| failure.node).collect(),
         on_one_network: agent.on_one_network,
+        off_first_network: agent.off_first_network,
+        large_frames_lost: agent.large_frames_lost,
         mismatched: agent.mismatches.iter().map(|(node, _)| *node).collect(),
         configured_disks: cluster.disks().map(|(index, _)| index).collect(),
         disks_without_a_path: (0..agent.disks.len()).filter(lacks_path).collect(),

@@ -77,6 +77,10 @@ pub struct AgentInfo<'a> {
     pub versions: &'a [(NodeId, Version)],
     /// Peers that share two networks with this node, and are heard on only one.
     pub on_one_network: NodeSet,
+    /// Those of them that are silent on the first network.
+    pub off_first_network: NodeSet,
+    /// The peers whose small frames arrive, and whose large ones do not.
+    pub large_frames_lost: NodeSet,
     /// Peers that last used the previous cluster key.
     pub old_key: NodeSet,
     /// Nodes whose frames are refused for a reason that an admin has to remove.

@@ -1,6 +1,7 @@
 //! The messages that nodes exchange. [`super::envelope`] wraps them into frames.
 
-use serde::{Deserialize, Serialize};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::base::directives::ServiceRequest;
 use crate::base::limits::{BLOB_BYTES_MAX, PAGE_LOCKSPACES_MAX, SERVICES_MAX};
@@ -157,6 +158,27 @@ pub enum Message {
     },
     /// The sender's last words, or a record that the receiver may lack.
     NodeFailure(NodeFailure),
+    /// Fills a frame of the largest size, once a second. It shows a link that drops only large frames.
+    Padding(Padding),
+}
+
+/// As many zeros as fit into a frame, beside the byte that names the message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Padding;
+
+pub(super) const PADDING: [u8; 1331] = [0; _];
+
+impl Serialize for Padding {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serde_array::serialize(&PADDING, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Padding {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Padding, D::Error> {
+        let bytes: [u8; PADDING.len()] = serde_array::deserialize(deserializer)?;
+        if bytes == PADDING { Ok(Padding) } else { Err(D::Error::custom("the padding is not zero")) }
+    }
 }
 
 /// A member's report on all services. The coordinator's report also publishes its plan.
@@ -263,6 +285,8 @@ pub struct Heartbeat {
     pub eviction_request: Option<EvictionRequest>,
     /// The sender is stopping its workload in order to leave, or has done so.
     pub intends_to_leave: bool,
+    /// The sender gets no large frames from any peer, so it would miss their promises.
+    pub misses_large_frames: bool,
     /// The fenced nodes whose keys the sender has seen come back. It may have removed them before any other node read.
     pub returned_keys: NodeSet,
     /// The state of the sender's data disks, and its part in their changes.

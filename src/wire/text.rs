@@ -115,6 +115,7 @@ impl fmt::Display for Message {
             Message::Services(report) => {
                 write!(f, "services {} under {}, plan {}", report.version, report.view, report.plan.number)
             }
+            Message::Padding(_) => f.write_str("padding"),
             Message::About { version, failures } => write!(f, "about: version {version}, failures {failures:08x}"),
             Message::NodeFailure(failure) => write!(f, "failure of {} in {}", failure.node, failure.incarnation),
             Message::Removed { config } => write!(f, "removed by {config}"),

@@ -2,6 +2,7 @@
 
 pub(crate) mod cards;
 pub(crate) mod gossip;
+mod large_frames;
 pub(crate) mod mismatches;
 pub(crate) mod peers;
 pub mod uplink;

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use super::large_frames::LargeFrames;
 use super::mismatches::{Mismatches, Signs};
 use crate::base::limits::{FRAME_BYTES_MAX, NETWORKS_MAX, NODES_MAX};
 use crate::base::{ClusterId, ConfigStamp, Incarnation, NodeId, NodeSet, Nonce};
@@ -33,6 +34,7 @@ pub struct Peers {
     signs: [Signs; NODES_MAX],
     /// When each node was last heard on each network; 0 if never.
     heard_ms: [[u64; NETWORKS_MAX]; NODES_MAX],
+    pub(in crate::agent) large_frames: LargeFrames,
 }
 
 /// All that another thread needs to exchange frames with some peers.
@@ -123,6 +125,7 @@ impl Peers {
             suspect_ms: cluster.timing.suspect_ms(),
             signs: [Signs::new(clock::boottime_ms()); NODES_MAX],
             heard_ms: [[0; NETWORKS_MAX]; NODES_MAX],
+            large_frames: LargeFrames::new(),
         })
     }
 
@@ -236,6 +239,7 @@ impl Peers {
         // Each frame comes on every network, and all but the first are refused after their signature was checked.
         if let (Ok(_) | Err(wire::Refusal::Replay), Some(node)) = (&opened, claimed) {
             self.heard_ms[node.index()][network] = now_ms;
+            self.large_frames.record(node, network, length == FRAME_BYTES_MAX);
         }
         match (&opened, claimed) {
             (Ok(opened), _) => self.signs[opened.from.index()].accepted(now_ms),
@@ -259,6 +263,12 @@ impl Peers {
             shared.iter().any(|heard_ms| shared.iter().any(|other_ms| heard_ms + self.suspect_ms < *other_ms))
         };
         (0..NODES_MAX).filter_map(NodeId::from_index).filter(lags).collect()
+    }
+
+    /// The nodes that are heard on another network, and have been silent on the first one.
+    pub fn off_first_network(&self) -> NodeSet {
+        let lags = |node: &NodeId| self.heard_ms[node.index()].iter().any(|ms| *ms > self.heard_ms[node.index()][0]);
+        self.on_one_network().iter().filter(lags).collect()
     }
 
     /// Call this after each batch of frames. True during a flood of invalid frames.

@@ -87,6 +87,8 @@ impl Source<'_> {
             request_pending: notes.request_pending,
             departures: node.departures(),
             on_one_network: machine.peers.on_one_network(),
+            off_first_network: machine.peers.off_first_network(),
+            large_frames_lost: machine.peers.large_frames.lost_from(),
             failures: gossip.failures(),
             versions: gossip.versions(),
             old_key: node.settings().nodes.iter().filter(|peer| machine.peers.keys().is_behind(*peer)).collect(),

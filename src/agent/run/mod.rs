@@ -103,6 +103,8 @@ pub struct Agent {
     score: Score,
     /// The state of the data disks' reads, as last reported to the core.
     reads: Reads,
+    /// The last `Event::MissesLargeFrames`.
+    misses_large_frames: bool,
     uplink: UplinkTests,
     resources: Box<Resources>,
     host: Host,
@@ -214,6 +216,7 @@ impl Agent {
             score: probes.score(),
             probes: Box::new(probes),
             reads: Reads::default(),
+            misses_large_frames: false,
             uplink: UplinkTests::start()?,
             resources: Resources::new(&cluster, node, emulated),
             host: Host::new(emulated, early::is_daemon()),
@@ -440,6 +443,7 @@ impl Agent {
                     Some(Some(Opened { from, incarnation, nonce, message })) => match &message {
                         Message::ConfigAsk { .. } | Message::ConfigChunk { .. } => self.config_frame(from, &message),
                         Message::About { version, failures } => self.gossip.hear(from, *version, *failures),
+                        Message::Padding(_) => {}
                         Message::NodeFailure(failure) => self.gossip.learn(*failure),
                         message => self.step(Event::Frame { from, incarnation, nonce, message }),
                     },

@@ -8,10 +8,13 @@ use crate::agent::machine::Machine;
 use crate::agent::operator::Operator;
 use crate::agent::operator::source::Source;
 use crate::base::{Account, NodeFailure, NodeSet, Text};
+use crate::cluster::event::Event;
 use crate::cluster::leaving::Leaving;
 use crate::cluster::requests::{DEPARTURES_MAX, Departure, DepartureReason};
 use crate::ui::messages::WithNames;
 use crate::ui::{AgentEvent, Snapshot};
+use crate::wire::Message;
+use crate::wire::message::Padding;
 
 /// Interval between looks at the health.
 const LOOK_MS: u64 = 1_000;
@@ -47,6 +50,12 @@ impl Agent {
         operator.report(&source, *host);
     }
 
+    pub(super) fn test_alarm(&mut self, now_ms: u64) {
+        let (operator, source, ..) = self.parts(now_ms);
+        operator.test_alarm(&source);
+        self.report(now_ms);
+    }
+
     fn look(&mut self, now_ms: u64) {
         let (operator, source, _, host) = self.parts(now_ms);
         let mut news = News::default();
@@ -54,6 +63,22 @@ impl Agent {
             self.event_log.record(now_ms, AgentEvent::Health(troubles));
         }
         self.spread(now_ms, &news);
+        self.try_large_frames(news.peers);
+    }
+
+    /// Sends a padded frame to the peers that are alive, and tells the core if none of theirs arrive.
+    fn try_large_frames(&mut self, alive: NodeSet) {
+        if self.leaving == Leaving::Gone {
+            return;
+        }
+        let Machine { peers, incarnation, .. } = &mut *self.machine;
+        peers.send(alive, *incarnation, &Message::Padding(Padding));
+        peers.large_frames.look(alive);
+        let misses = !alive.is_empty() && alive.is_subset(peers.large_frames.lost_from());
+        if misses != self.misses_large_frames {
+            self.misses_large_frames = misses;
+            self.step(Event::MissesLargeFrames(misses));
+        }
     }
 
     /// The operator, the parts that it reads, and the two that its clients may change.

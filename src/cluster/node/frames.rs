@@ -91,7 +91,7 @@ impl Node {
             }
             // Handled by the agent.
             Message::ConfigAsk { .. } | Message::ConfigChunk { .. } => {}
-            Message::About { .. } | Message::NodeFailure(_) => {}
+            Message::About { .. } | Message::NodeFailure(_) | Message::Padding(_) => {}
         }
     }
 

@@ -118,6 +118,7 @@ impl Node {
         match event {
             Event::Tick => {}
             Event::Score(score) => self.cx.score = score,
+            Event::MissesLargeFrames(misses) => self.cx.misses_large_frames = misses,
             Event::Reads(reads) => self.cx.reads = reads,
             Event::Uplink(uplink) => self.cx.uplink = uplink,
             Event::Fence(node) => self.policy.requests.request_fence(&self.cx, &self.state, node, step),

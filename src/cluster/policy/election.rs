@@ -200,7 +200,7 @@ fn rank(cx: &Cx, state: &State, policy: &Policy) -> Option<u64> {
         let paths = flags.contains(NodeFlags::DATA_OK) && (!cx.has_qdisk() || flags.contains(NodeFlags::QDISK_OK));
         match (flags.contains(NodeFlags::WARM), flags.contains(NodeFlags::REGISTERED)) {
             _ if flags.contains(NodeFlags::CANNOT_FENCE) => 4,
-            _ if !paths || has_lost_a_disk(cx, state, node) => 3,
+            _ if !paths || has_lost_a_disk(cx, state, node) || misses_large_frames(cx, state, node) => 3,
             (false, _) => 2,
             (true, false) => 1,
             (true, true) => 0,
@@ -211,6 +211,14 @@ fn rank(cx: &Cx, state: &State, policy: &Policy) -> Option<u64> {
     let rivals = state.peers.alive().without(policy.requests.evictions(cx, state));
     let before = rivals.iter().filter(|peer| (group(*peer, state.peers.of(*peer).flags()), *peer) < mine);
     Some(before.count() as u64)
+}
+
+/// As a coordinator, such a node would go on without the healthy nodes whose promises it has missed.
+fn misses_large_frames(cx: &Cx, state: &State, node: NodeId) -> bool {
+    match node == cx.me() {
+        true => cx.misses_large_frames,
+        false => state.peers.of(node).heartbeat.is_some_and(|last| last.misses_large_frames),
+    }
 }
 
 /// Does this cold node still wait for the others? It does so for `join_wait_ms`, so that one view admits them all, and

@@ -87,6 +87,7 @@ pub fn heartbeat(cx: &Cx, state: &State, flags: NodeFlags) -> Heartbeat {
         lockspaces: 0,
         eviction_request: None,
         intends_to_leave: state.member.intent_to_leave().is_some(),
+        misses_large_frames: cx.misses_large_frames,
         returned_keys: NodeSet::EMPTY,
         disks: disk_changes::own_report(cx, state),
     }

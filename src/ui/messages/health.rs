@@ -6,6 +6,7 @@ use super::mounts::Unfenced;
 use super::plocks::shortage;
 use super::services::some_nodes;
 use super::{Age, Count, Disk, LostSlots, RemoveKey, WithNames};
+use crate::base::limits::FRAME_BYTES_MAX;
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::status::DiskRole;
 use crate::config::check::EXAMPLE_KEY;
@@ -39,6 +40,10 @@ pub fn clause(snapshot: &Snapshot<'_>, reason: Reason, f: &mut Formatter<'_>) ->
         }
         Trouble::ChangePending if !status.lacking_staged().is_empty() => {
             write!(f, "a new configuration waits for {}", some_nodes(snapshot, status.lacking_staged()))
+        }
+        Trouble::LargeFrames => write!(f, "{meaning} from {nodes}"),
+        Trouble::LockNetwork => {
+            write!(f, "the first network to {nodes} fails, so locks hang (`quorate fence` ends the wait)")
         }
         Trouble::DataDisk => write!(f, "{disk} does not work"),
         Trouble::DiskChange => match status.disk(reason.index()).map(|disk| disk.role) {
@@ -135,6 +140,14 @@ pub fn advise(snapshot: &Snapshot<'_>, reason: Reason, emit: Emit<'_>) -> fmt::R
             "{}; see `config status` on each node. To replace the change, apply another file. To cancel the change, \
              apply the old contents",
             fmt::from_fn(|f| clause(snapshot, reason, f))
+        )),
+        Trouble::LargeFrames => emit(format_args!(
+            "small frames from {nodes} arrive, but those of {FRAME_BYTES_MAX} bytes do not, so a failover may hang. \
+             Check the MTU of each network interface and switch port on the way"
+        )),
+        Trouble::LockNetwork => emit(format_args!(
+            "GFS2 and OCFS2 use only the first network, and that fails between this node and {nodes}. Repair the \
+             network, or run `quorate fence NODE` for the node that has lost its connection"
         )),
         Trouble::KeptOut => kept_out(snapshot, emit),
         Trouble::Paths if let Some(info) = agent.disks.get(reason.index()) => emit(format_args!(

@@ -65,6 +65,8 @@ pub fn with_snapshot<T>(
         leaving: None,
         departures: node.departures(),
         on_one_network: quorate::base::NodeSet::EMPTY,
+        off_first_network: quorate::base::NodeSet::EMPTY,
+        large_frames_lost: quorate::base::NodeSet::EMPTY,
         failures: &[],
         versions: &[],
         request_pending: false,

@@ -127,6 +127,7 @@ pub fn heartbeat(input: &mut Input<'_>) -> Heartbeat {
         lockspaces: (input.peek() & 7).into(),
         eviction_request: input.flag().then(|| EvictionRequest { node: node(input), incarnation: incarnation(input) }),
         intends_to_leave: false,
+        misses_large_frames: false,
         returned_keys: NodeSet::EMPTY,
         disks: disk_report(input),
     }

@@ -70,6 +70,7 @@ fn heartbeat() -> Message {
         lockspaces: 3,
         eviction_request: Some(EvictionRequest { node: node(3), incarnation: Incarnation(70) }),
         intends_to_leave: false,
+        misses_large_frames: false,
         returned_keys: NodeSet::EMPTY,
         disks: DiskReport {
             unreachable: DiskSet(1),
@@ -121,6 +122,7 @@ fn every_message() -> Vec<(&'static str, Message)> {
         ),
         ("short-heartbeat", Message::ShortHeartbeat { number: 300, echo: 7 }),
         ("alive", Message::Alive { pause_ms: 30_000 }),
+        ("padding", Message::Padding(quorate::wire::message::Padding)),
         ("about", Message::About { version: Text::of(b"1.10.2-rc.1"), failures: 0x8765_4321 }),
         (
             "node-failure",
@@ -263,6 +265,7 @@ fn the_largest_messages_fit() {
             lockspaces: u32::MAX,
             eviction_request: Some(EvictionRequest { node: node(64), incarnation: Incarnation(u32::MAX) }),
             intends_to_leave: false,
+            misses_large_frames: false,
             returned_keys: NodeSet(u64::MAX),
             disks: DiskReport {
                 unreachable: DiskSet::ALL,

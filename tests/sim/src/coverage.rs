@@ -54,6 +54,7 @@ kinds! {
     "intent to leave" = Event::IntendToLeave(true),
     "leave called off" = Event::IntendToLeave(false),
     "leave" = Event::Leave,
+    "large frames" = Event::MissesLargeFrames(_),
     "score" = Event::Score(_),
     "uplink" = Event::Uplink(_),
     "configuration" = Event::Config(_),

@@ -84,6 +84,7 @@ impl Host {
             lockspaces: 0,
             eviction_request: None,
             intends_to_leave: false,
+            misses_large_frames: false,
             returned_keys: NodeSet::EMPTY,
             disks: Default::default(),
         });

@@ -189,7 +189,24 @@ pub(super) fn config_refusal_outlasts_the_node() {
     assert_eq!((status.config.version, status.lacking_staged()), (1, set(&[3])));
 }
 
-/// HARM, TRUTH: one lasting fault and one command, in random worlds.
-pub(super) fn harm_and_truth_hold_beside_a_lasting_fault() {
-    check_seeds(Accident::Command, 150);
+/// I8: the coordinator dies, and the next in turn gets no large frames. It would miss a promise, and fence its sender.
+pub(super) fn i8_node_that_misses_large_frames_does_not_lead() {
+    let (mut world, leader, others) = all_in(Options { timing: TIMING, ..Options::calm(3, true) });
+    let [deaf, healthy] = others[..] else { panic!("three nodes") };
+    let is_large = |message: &Message| matches!(message, Message::Promise { .. });
+    [deaf, healthy].into_iter().for_each(|it| world.lose_frames(it, is_large));
+    world.report_large_frames(deaf, true);
+    wait(&mut world, 3 * S);
+    world.power_off(leader);
+    wait(&mut world, 40 * S);
+    assert_eq!(led_by(&world, healthy).and_then(|view| view.coordinator()), Some(healthy));
+}
+
+/// S6, V7: the owner has lost its disk. After the leave of a fourth node, the rest could not fence that owner.
+pub(super) fn s6_leave_keeps_the_votes_for_a_fence_that_is_due() {
+    let mut world = shipped(4, false, &[web(&[2, 3])]);
+    world.unplug_disk(node(2), 0, true);
+    wait(&mut world, 8 * S);
+    assert!(!world.type_leave(node(1), Manner::IfHarmless, false));
+    arrives(&mut world, 3);
 }

@@ -469,7 +469,8 @@ macro_rules! each_directed_scenario {
             s6_leave_is_refused_beside_a_dead_disk_or_a_pause,
             l1_shutdown_of_all_keeps_the_quorum_for_the_slowest,
             config_refusal_outlasts_the_node,
-            harm_and_truth_hold_beside_a_lasting_fault,
+            i8_node_that_misses_large_frames_does_not_lead,
+            s6_leave_keeps_the_votes_for_a_fence_that_is_due,
         }
     };
 }

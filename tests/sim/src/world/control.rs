@@ -64,6 +64,11 @@ impl World {
         self.hooks.push(Hook { node: node.index(), what: Watch::LoseFrames(matches) });
     }
 
+    /// The agent tells its core whether it misses the large frames of all peers.
+    pub fn report_large_frames(&mut self, node: NodeId, are_missed: bool) {
+        self.give(node.index(), self.machines[node.index()].boot, Input::MissesLargeFrames(are_missed));
+    }
+
     /// Ends every `lose_frames`.
     pub fn lose_no_frames(&mut self) {
         self.hooks.retain(|hook| !matches!(hook.what, Watch::LoseFrames(_)));

@@ -33,6 +33,7 @@ pub(super) enum Input {
     PrDone(u8, Op, Box<PrOutcome>),
     Flushed(u8, Op, bool),
     Reads(Reads),
+    MissesLargeFrames(bool),
     Score(Score),
     Uplink(Uplink),
     Fence(NodeId),

@@ -44,6 +44,8 @@ impl World {
                 }
             }
             Fault::LossyLinks => {
+                // To an agent, such a link may look like one that drops large frames.
+                self.report_large_frames(node_id(node), !(self.now / MS).is_multiple_of(2));
                 for network in self.networks_struck() {
                     self.net.links[network].loss[node] = self.rng.between(200_000, 900_000) as u32;
                     self.queue.push(end, Due::Mend(Mend::Lossy(network, node)));

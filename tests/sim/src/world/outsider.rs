@@ -67,6 +67,7 @@ impl World {
                 lockspaces: u32::MAX,
                 eviction_request: None,
                 intends_to_leave: false,
+                misses_large_frames: false,
                 returned_keys: NodeSet::EMPTY,
                 disks: Default::default(),
             }),

@@ -102,6 +102,7 @@ impl World {
             Input::Uplink(uplink) => Event::Uplink(*uplink),
             Input::Fence(victim) => Event::Fence(*victim),
             Input::IntendToLeave(intends) => Event::IntendToLeave(*intends),
+            Input::MissesLargeFrames(misses) => Event::MissesLargeFrames(*misses),
             Input::Leave => Event::Leave,
             Input::ConfirmOff(victim) => Event::ConfirmOff(*victim),
             Input::ExpectPause(ms) => Event::ExpectPause(*ms),
