@@ -177,7 +177,7 @@ pub(super) fn l1_shutdown_of_all_keeps_the_quorum_for_the_slowest() {
     }
 }
 
-/// CONFIG: node 3 refuses a configuration, and then reboots. The change waits for that node, which can join again.
+/// CONFIG: node 3 refuses a configuration, and then reboots. The change waits for that node.
 pub(super) fn config_refusal_outlasts_the_node() {
     let (mut world, ..) = all_in(Options::calm(3, true));
     let number = world.make_configuration(|settings| settings.timing.max_disk_stall_ms += 1);
