@@ -6,6 +6,7 @@ use quorate::api::{Client, Reply, State as Progress};
 use quorate::base::directives::Verb;
 use quorate::base::service::{Obstacle, OnStuck, State};
 use quorate::base::{Incarnation, NodeFailure, Text};
+use quorate::cluster::requests::Impediment;
 use quorate::cluster::status::Stage;
 use quorate::config::hook::{Kind, Kinds};
 use quorate::config::{Address, Hook};
@@ -49,7 +50,13 @@ fn blocked(world: &mut World) -> &mut World {
 const STATES: &[(Edit, u64, &str)] = &[
     (|w| w.and(|w| w.status.disks[0].usable = false), 5, "critical: data disk /dev/sda does not work"),
     (|w| w.and(|w| w.status.gate_open = None), 120, "critical: this node has not joined the cluster"),
-    (|w| w.and(|w| w.status.quorate = false), 15, "critical: there is no quorum"),
+    (|w| w.and(|w| w.status.quorate = false), 0, "critical: there is no quorum"),
+    (
+        |w| w.and(|w| w.status.impediment = Some(Impediment::Silent(quorate::base::NodeSet(1)))),
+        30,
+        "critical: service web is not running (silent) and waits for my-vm1 (`quorate fence my-vm1` ends the wait)",
+    ),
+    (|w| w.and(|w| w.report(1).awaits_check = true), 600, "critical: service web is not running (starting)"),
     (|w| w.and(|w| w.status.stage = Stage::Committed), 15, "critical: the new view is not active"),
     (|w| w.is(1, State::Starting), 600, "critical: service web is not running (starting)"),
     (|w| w.is(1, State::Stopped), 120, "critical: service web is not running (waiting)"),
@@ -197,8 +204,9 @@ fn hook_gauge_and_check_tell_a_death_and_not_a_leave() {
     drop(agents.pop());
     assert_eq!(check(3).0, Some(2), "an agent that has died");
     wait_check(1, "QUORATE WARNING - my-vm3 is offline | ");
-    agents.push(lab.start(3));
     let lines = || fs::read_to_string(&told).unwrap_or_default();
+    wait_until("the hook is told", || !lines().is_empty());
+    agents.push(lab.start(3));
     wait_for("the hook", || (lines() == "degraded: my-vm3 is offline\nok\n").then_some(()).ok_or(lines()));
 
     // A second death is news, although it is of the same kind.

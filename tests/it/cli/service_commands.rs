@@ -123,7 +123,7 @@ fn an_operator_uses_every_command() {
     agents[1].child.kill().unwrap();
     operator.waits_for("quorum is lost", |json| json["quorate"] == false);
     operator.types("service restart web -y", 1, "not in a view with quorum");
-    operator.types("service stop web -y", 0, "stopped on this node").finds_it_on(&[]);
+    operator.types("service stop web -y --timeout 5", 7, "stopped on this node").finds_it_on(&[]);
 }
 
 fn own_commands(operator: &Operator) {

@@ -298,8 +298,10 @@ fn a_command_is_done_only_when_all_members_have_reached_its_goal() {
                 w.is(1, State::Stopped)
                     .and(|w| (w.status.quorate, w.report(1).obstacle) = (false, Some(Obstacle::StoppedHere)))
             },
-            Done,
+            Waiting,
         ),
+        ("service thaw web", |w| w.agreed(Verb::Thaw, None).and(|w| w.report(1).awaits_check = true), Waiting),
+        (start, |w| w.agreed(Verb::Start, None).and(|w| w.report(1).awaits_check = true), Waiting),
         ("service restart web", |w| w, Failed),
         ("service restart web", |w| w.log(ServiceEvent::NotDone(request(Verb::Restart, None))), Failed),
         (start, |w| w.agreed(Verb::Start, None).unable(1, REFUSED), Waiting),
@@ -329,7 +331,7 @@ fn a_command_is_done_only_when_all_members_have_reached_its_goal() {
             Waiting,
         ),
         ("drain", |w| draining(w).is(1, State::Stopped).is(2, State::Running), Done),
-        ("drain", |w| draining(w).stuck(OnStuck::ResetOnce), Failed),
+        ("drain", |w| draining(w).stuck(OnStuck::Ask), Failed),
         ("drain", |w| draining(w).agreed(Verb::Freeze, None), Failed),
     ];
     for (index, (line, edit, want)) in cases.iter().enumerate() {

@@ -122,7 +122,6 @@ fn every_message() -> Vec<(&'static str, Message)> {
         ),
         ("short-heartbeat", Message::ShortHeartbeat { number: 300, echo: 7 }),
         ("alive", Message::Alive { pause_ms: 30_000 }),
-        ("padding", Message::Padding(quorate::wire::message::Padding)),
         ("about", Message::About { version: Text::of(b"1.10.2-rc.1"), failures: 0x8765_4321 }),
         (
             "node-failure",
@@ -133,6 +132,7 @@ fn every_message() -> Vec<(&'static str, Message)> {
                 eviction: Some(Account { time_s: 1_795_361_354, cause: Text::of(b"lost contact") }),
             }),
         ),
+        ("padding", Message::Padding(quorate::wire::message::Padding)),
     ]
 }
 
