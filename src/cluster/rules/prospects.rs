@@ -15,7 +15,7 @@ pub fn impediment(cx: &Cx, state: &State, members: NodeSet) -> Option<Impediment
     if !quorum::is_quorate(cx, state) {
         return Some(Impediment::NoQuorum);
     }
-    let silent = state.peers.silent(members);
+    let silent = silent(state, members);
     if !silent.is_empty() {
         return Some(Impediment::Silent(silent));
     }
@@ -23,6 +23,15 @@ pub fn impediment(cx: &Cx, state: &State, members: NodeSet) -> Option<Impediment
         return Some(Impediment::NoDisk(missing_disk(state, members)));
     }
     None
+}
+
+/// Those of these members that would not acknowledge a view now. A view needs only the links to its coordinator, so
+/// where this node has lost its own link to a member, the coordinator's word counts.
+pub fn silent(state: &State, members: NodeSet) -> NodeSet {
+    let unheard = state.peers.silent(members);
+    let coordinator = state.member.coordinator().filter(|node| state.peers.silent(NodeSet::of(*node)).is_empty());
+    let Some(heartbeat) = coordinator.and_then(|node| state.peers.of(node).heartbeat) else { return unheard };
+    unheard.without(heartbeat.reachable.without(state.peers.alive()))
 }
 
 /// Could the other members go on without this node, and without all that mean to leave too?
@@ -45,7 +54,8 @@ pub fn may_leave(cx: &Cx, state: &State, view: &View) -> Result<(), RequestRefus
         return Err(RequestRefused::Votes { have, need: cx.quorum() });
     }
     let Some(number) = state.member.intent_to_leave() else { return Ok(()) };
-    let unaware: NodeSet = staying.iter().filter(|it| heartbeat_of(it).is_none_or(|it| it.echo < number)).collect();
+    let linked = staying.intersection(state.peers.alive());
+    let unaware: NodeSet = linked.iter().filter(|it| heartbeat_of(it).is_none_or(|it| it.echo < number)).collect();
     if !unaware.is_empty() {
         return Err(RequestRefused::Impeded(Impediment::Silent(unaware)));
     }

@@ -62,7 +62,7 @@ fn context<'a>(cx: &'a Cx, state: &'a State, services: &Services) -> Option<Cont
         lost_disks: state.disks.iter().filter(|disk| !disk.is_usable()).map(|disk| disk.index().into()).collect(),
         disks_read_ms,
         may_amend: prospects::impediment(cx, state, view.members).is_none(),
-        hears_all: state.peers.silent(view.members).is_empty(),
+        hears_all: prospects::silent(state, view.members).is_empty(),
         leased: cx.now_ms < lease_ms(cx, state),
         endpoints_free: cx.now_ms >= takeover_ms(cx, state),
         resettable: candidates.union(NodeSet::of(cx.me())).iter().filter(can_spare).collect(),

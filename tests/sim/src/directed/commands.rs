@@ -6,6 +6,7 @@ use quorate::cluster::leaving::Manner;
 use quorate::cluster::services::spec::ServiceSpec;
 use quorate::config::TIMING;
 
+use quorate::health::Trouble;
 use super::*;
 use crate::world::Defect;
 
@@ -209,4 +210,28 @@ pub(super) fn s6_leave_keeps_the_votes_for_a_fence_that_is_due() {
     wait(&mut world, 8 * S);
     assert!(!world.type_leave(node(1), Manner::IfHarmless, false));
     arrives(&mut world, 3);
+}
+
+/// The owner and a third member have lost their link, and both reach the coordinator. Views become active as usual, so
+/// a crash loop fails over.
+pub(super) fn s6_crash_loop_fails_over_beside_a_cut_link() {
+    let mut world = shipped(3, true, &[web(&[2, 1])]);
+    world.cut(&[node(2)], &[node(3)], true);
+    wait(&mut world, 60 * S);
+    let view = led_by(&world, node(1)).unwrap();
+    assert_eq!((view.coordinator(), view.members), (Some(node(1)), set(&[1, 2, 3])));
+    world.add_defect(Defect::Crashes, set(&[2]), DAEMON, FOREVER);
+    world.end_resource(DAEMON);
+    assert!(world.run_until(300 * S, |world| world.answering(ADDRESS) == set(&[1])));
+    holds(&world);
+}
+
+/// TRUTH: with that link cut the service runs, and no node calls it down.
+pub(super) fn truth_cut_link_takes_no_service_down() {
+    let mut world = shipped(3, true, &[web(&[2, 1])]);
+    world.cut(&[node(2)], &[node(3)], true);
+    for id in 1..=3 {
+        assert!(!world.troubles_after(node(id), 60 * S).contains(Trouble::ServiceDown), "on node {id}");
+    }
+    assert_eq!(world.answering(ADDRESS), set(&[2]));
 }

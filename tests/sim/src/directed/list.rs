@@ -471,6 +471,8 @@ macro_rules! each_directed_scenario {
             config_refusal_outlasts_the_node,
             i8_node_that_misses_large_frames_does_not_lead,
             s6_leave_keeps_the_votes_for_a_fence_that_is_due,
+            s6_crash_loop_fails_over_beside_a_cut_link,
+            truth_cut_link_takes_no_service_down,
         }
     };
 }

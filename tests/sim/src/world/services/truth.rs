@@ -43,6 +43,21 @@ pub(super) struct Truth {
 }
 
 impl World {
+    /// Lets this time pass, and returns the reasons that have come to count on the node meanwhile.
+    pub fn troubles_after(&mut self, node: NodeId, length: Micros) -> quorate::health::Troubles {
+        let mut onsets = Box::new(Onsets::NONE);
+        for _ in 0..length / S {
+            self.run_to(self.now + S);
+            let machine = &self.machines[node.index()];
+            let (core, status) = (machine.node.as_ref().unwrap(), self.status_of(node).unwrap());
+            let host = HostState { configured_disks: DiskSet::ALL, ..HostState::default() };
+            let (services, departures) = (core.service_overview(), core.departures());
+            let facts = Facts { status: &status, services, departures, timing: self.settings.timing, host };
+            onsets.update(&facts, machine.clock.ms(self.now));
+        }
+        onsets.lasting().troubles()
+    }
+
     /// The machines on which a client can use the service.
     pub(super) fn servers_of(&self, spec: &ServiceSpec) -> NodeSet {
         let serves = |node: usize| {
