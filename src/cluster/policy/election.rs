@@ -7,7 +7,7 @@ use super::{Policy, outage, partition};
 use crate::base::{NodeId, NodeSet, View};
 use crate::cluster::cx::Cx;
 use crate::cluster::rules::flags::Stance;
-use crate::cluster::rules::{aborts, disk_changes, flags, paxos, quorum, register};
+use crate::cluster::rules::{aborts, departure, disk_changes, flags, paxos, quorum, register};
 use crate::cluster::state::State;
 use crate::cluster::state::disks::DataDisk;
 use crate::cluster::state::proposer::Tally;
@@ -110,7 +110,7 @@ impl Election {
 pub fn living_coordinator(cx: &Cx, state: &State, policy: &Policy) -> Option<NodeId> {
     let (view, coordinator) = state.member.committed().zip(state.member.coordinator())?;
     // The members stop following a coordinator that leaves or is to be evicted.
-    if policy.requests.evictions(cx, state).contains(coordinator) {
+    if outgoing(cx, state, policy).contains(coordinator) {
         return None;
     }
     if coordinator == cx.me() {
@@ -120,6 +120,11 @@ pub fn living_coordinator(cx: &Cx, state: &State, policy: &Policy) -> Option<Nod
     let flags = state.peers.of(coordinator).flags();
     let present = policy.detector.is_seen(cx, coordinator) && state.peers.is_member_of(cx, view, coordinator);
     (present && flags.contains(NodeFlags::QUORATE) && !flags.contains(NodeFlags::CANNOT_FENCE)).then_some(coordinator)
+}
+
+/// The members that propose nothing any more: those to be evicted, and those that have left but still lend their votes.
+fn outgoing(cx: &Cx, state: &State, policy: &Policy) -> NodeSet {
+    policy.requests.evictions(cx, state).union(departure::leavers(cx, state))
 }
 
 /// Does this node follow a live coordinator other than `from`? If so, it rejects a takeover by `from`.
@@ -134,15 +139,15 @@ pub fn follows_another(cx: &Cx, state: &State, policy: &Policy, from: NodeId) ->
 
 /// Is there no living coordinator, and is it this node's turn?
 pub fn should_prepare(cx: &Cx, state: &State, policy: &mut Policy, step: &mut Step<'_>) -> bool {
-    let evictions = policy.requests.evictions(cx, state);
-    let is_on_its_way_out = state.member.is_leaving() || evictions.contains(cx.me()) || state.member.is_excluded();
+    let outgoing = outgoing(cx, state, policy);
+    let is_on_its_way_out = state.member.is_leaving() || outgoing.contains(cx.me()) || state.member.is_excluded();
     if is_on_its_way_out || living_coordinator(cx, state, policy).is_some() {
         policy.election.leaderless_since_ms = None;
         return false;
     }
     let since_ms = *policy.election.leaderless_since_ms.get_or_insert(cx.now_ms);
     let Some(rank) = rank(cx, state, policy) else { return false };
-    let before = rank + u64::from(coordinator_may_regain_quorum(cx, state, policy, evictions));
+    let before = rank + u64::from(coordinator_may_regain_quorum(cx, state, policy, outgoing));
     // After an outage the turns begin when the missing nodes have had their grace period. Otherwise the whole partition
     // would propose at once. So a node has to track the outage even before its turn.
     let isolated = may_be_isolated(cx, state, policy, since_ms, before);
@@ -166,7 +171,7 @@ fn may_be_isolated(cx: &Cx, state: &State, policy: &mut Policy, since_ms: u64, t
 
 /// Is the coordinator heard although it does not report quorum? Then it gets one more suspect time to regain it, unless
 /// it does not hear this node.
-fn coordinator_may_regain_quorum(cx: &Cx, state: &State, policy: &Policy, evictions: NodeSet) -> bool {
+fn coordinator_may_regain_quorum(cx: &Cx, state: &State, policy: &Policy, outgoing: NodeSet) -> bool {
     let Some((view, coordinator)) = state.member.committed().zip(state.member.coordinator()) else { return false };
     let sees_us = state.peers.is_alive(coordinator)
         || state.peers.of(coordinator).heartbeat.is_none_or(|heartbeat| heartbeat.reachable.contains(cx.me()));
@@ -174,17 +179,17 @@ fn coordinator_may_regain_quorum(cx: &Cx, state: &State, policy: &Policy, evicti
         && state.peers.is_member_of(cx, view, coordinator)
         && sees_us
         && policy.detector.is_seen(cx, coordinator)
-        && !evictions.contains(coordinator)
+        && !outgoing.contains(coordinator)
 }
 
 /// Could a proposal of this node succeed, and would it harm no cluster that works? `since_ms`: when the coordinator was
 /// lost.
 fn is_worth_proposing(cx: &Cx, state: &State, policy: &Policy, since_ms: u64) -> bool {
-    let is_evicted = |node| policy.requests.evictions(cx, state).contains(node);
+    let is_outgoing = |node| outgoing(cx, state, policy).contains(node);
     disk_changes::could_fence(cx, state, 0)
         && !waits_for_others(cx, state)
         && paxos::may_prepare(cx, state)
-        && (!partition::qdisk_shows_coordinator(cx, state) || state.member.coordinator().is_some_and(is_evicted))
+        && (!partition::qdisk_shows_coordinator(cx, state) || state.member.coordinator().is_some_and(is_outgoing))
         && !policy.outage.running_node_is_unreachable(cx, state, since_ms)
         && quorum::could_be_quorate(cx, state)
 }
@@ -208,7 +213,7 @@ fn rank(cx: &Cx, state: &State, policy: &Policy) -> Option<u64> {
     };
     let mine = (group(cx.me(), flags::of(cx, state, policy.election.stance(cx), false)), cx.me());
     // A node that leaves, or is to be evicted, takes no turn.
-    let rivals = state.peers.alive().without(policy.requests.evictions(cx, state));
+    let rivals = state.peers.alive().without(outgoing(cx, state, policy));
     let before = rivals.iter().filter(|peer| (group(*peer, state.peers.of(*peer).flags()), *peer) < mine);
     Some(before.count() as u64)
 }

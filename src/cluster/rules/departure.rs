@@ -1,6 +1,6 @@
 //! Members that are missing from the next view: why, and whether they may have left writes behind.
 
-use crate::base::{NodeId, View};
+use crate::base::{NodeId, NodeSet, View};
 use crate::cluster::cx::Cx;
 use crate::cluster::requests::{DepartureReason, NeedsReboot};
 use crate::cluster::state::State;
@@ -32,14 +32,19 @@ pub fn has_left(state: &State, gone: EvictionRequest) -> bool {
     state.peers.of(gone.node).eviction_request() == Some(gone)
 }
 
+/// The members that have asked for their own eviction.
+pub fn leavers(cx: &Cx, state: &State) -> NodeSet {
+    let Some(view) = state.member.committed() else { return NodeSet::EMPTY };
+    let has_asked = |node: &NodeId| match *node == cx.me() {
+        true => is_ready_to_leave(state),
+        false => has_left(state, EvictionRequest { node: *node, incarnation: view.incarnations.of(*node) }),
+    };
+    view.members.iter().filter(has_asked).collect()
+}
+
 /// Do all members of the view leave? Then none will propose a view without the others.
 pub fn all_leave(cx: &Cx, state: &State) -> bool {
-    if !is_ready_to_leave(state) {
-        return false;
-    }
-    let Some(view) = state.member.joined(cx) else { return false };
-    let mut others = view.members.iter().filter(|node| *node != cx.me());
-    others.all(|node| has_left(state, EvictionRequest { node, incarnation: view.incarnations.of(node) }))
+    state.member.joined(cx).is_some_and(|view| view.members == leavers(cx, state))
 }
 
 /// Has this member left with all its writes answered? After a disk fault it cannot know that.

@@ -5,8 +5,8 @@ use quorate::base::service::Operation::{Start, Stop};
 use quorate::cluster::leaving::Manner;
 use quorate::cluster::services::spec::ServiceSpec;
 use quorate::config::TIMING;
-
 use quorate::health::Trouble;
+
 use super::*;
 use crate::world::Defect;
 
@@ -234,4 +234,49 @@ pub(super) fn truth_cut_link_takes_no_service_down() {
         assert!(!world.troubles_after(node(id), 60 * S).contains(Trouble::ServiceDown), "on node {id}");
     }
     assert_eq!(world.answering(ADDRESS), set(&[2]));
+}
+
+/// A node is off, so the coordinator's shutdown lends its vote. The node that comes back joins, and relieves it.
+pub(super) fn node_joins_while_the_coordinator_lends_its_vote() {
+    let (mut world, leader, others) = all_in(Options { timing: TIMING, ..Options::calm(3, false) });
+    world.power_off(others[1]);
+    wait(&mut world, 30 * S);
+    world.keep_off(leader);
+    assert!(world.type_leave(leader, Manner::Shutdown, false));
+    wait(&mut world, 5 * S);
+    world.power_on(others[1], 0);
+    assert!(world.run_until(30 * S, |world| world.all_in(others.iter().copied().collect())));
+    holds(&world);
+}
+
+/// The owner of a service crashes and boots just as the coordinator shuts down. The lent vote delays no failover.
+pub(super) fn service_fails_over_while_the_coordinator_lends_its_vote() {
+    let mut world = shipped(3, false, &[web(&[2, 3])]);
+    assert_eq!(led_by(&world, node(1)).unwrap().coordinator(), Some(node(1)));
+    world.power_off(node(2));
+    wait(&mut world, 200 * MS);
+    world.keep_off(node(1));
+    assert!(world.type_leave(node(1), Manner::Shutdown, false));
+    world.power_on(node(2), 20 * S);
+    assert!(world.run_until(60 * S, |world| !world.answering(ADDRESS).is_empty()));
+    holds(&world);
+}
+
+/// All nodes shut down, one shortly after the other. The slowest can still go, and none resets itself.
+pub(super) fn staggered_shutdowns_end_soon() {
+    for (nodes, qdisk) in [(2, true), (3, false), (5, false)] {
+        let (mut running, ..) = all_in(Options { timing: TIMING, lockspaces: 1, ..Options::calm(nodes, qdisk) });
+        wait(&mut running, 5 * S);
+        for stagger_ms in [100, 400, 1000, 6000] {
+            let mut world = running.clone();
+            for id in (1..=nodes).map(node) {
+                world.keep_off(id);
+                assert!(world.type_leave(id, Manner::Shutdown, false));
+                wait(&mut world, stagger_ms * MS);
+            }
+            let are_off = world.run_until(11 * S, |world| (1..=nodes).all(|id| !world.is_on(node(id))));
+            assert!(are_off && world.counters.self_fences.is_empty(), "{nodes} nodes, {stagger_ms} ms apart");
+            holds(&world);
+        }
+    }
 }

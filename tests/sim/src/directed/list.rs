@@ -473,6 +473,9 @@ macro_rules! each_directed_scenario {
             s6_leave_keeps_the_votes_for_a_fence_that_is_due,
             s6_crash_loop_fails_over_beside_a_cut_link,
             truth_cut_link_takes_no_service_down,
+            node_joins_while_the_coordinator_lends_its_vote,
+            service_fails_over_while_the_coordinator_lends_its_vote,
+            staggered_shutdowns_end_soon,
         }
     };
 }
