@@ -204,6 +204,8 @@ pub enum Fault {
     Unclean,
     /// Only for a probe: a file system that the service requires is not mounted yet, and nothing is wrong so far.
     MountUnderWay,
+    /// Only for a probe: it has timed out, and is repeated before that counts (rule S11).
+    Late,
 }
 
 impl Fault {
@@ -355,6 +357,8 @@ pub struct ServiceReport {
     pub overdue: Option<u8>,
     /// The first started resource whose file system is marked as having errors. No decision depends on it.
     pub error_mark: Option<u8>,
+    /// Trouble that is told, and that is no failure so far (rule S11). No decision of another node depends on it.
+    pub warning: Option<Failure>,
     /// Set while the node holds resources that it has only found.
     pub finding: Option<Finding>,
     /// How well the service has run.

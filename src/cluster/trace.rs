@@ -228,6 +228,8 @@ pub enum ServiceEvent {
     State(ServiceId, NodeId, State),
     /// An operation has failed on this or another member.
     Failed(ServiceId, NodeId, Failure),
+    /// A probe or a check on this or another member has met trouble that is no failure so far.
+    Warned(ServiceId, NodeId, Failure),
     /// A disk has failed under a service on this or another member, so it leaves that node only by a fence.
     Tainted(ServiceId, NodeId),
     /// Two probes have found this resource on a member that was not ordered to run the service.

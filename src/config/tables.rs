@@ -183,7 +183,8 @@ table! {
         stop_ms: u32 = defaults::stop_ms(&kind) => "by kind", 100..=3600000;
         /// Time between two checks.
         check_ms: u32 = defaults::check_ms(&kind) => "by kind", 50..=3600000;
-        /// A check that takes longer has failed. Keep it above `timing.io_timeout_ms` if the check touches a disk.
+        /// A check that takes longer is repeated, and has failed after three times this time. Keep it above
+        /// `timing.io_timeout_ms` if the check touches a disk.
         check_timeout_ms: u32 = defaults::check_timeout_ms(&kind) => "by kind", 100..=3600000;
         /// `agent`, `program`: the exit code of `stop` says whether it has stopped. Its status is asked only on the
         /// owner, so no start by hand is noticed on another node.

@@ -131,6 +131,11 @@ fn service_faults(service: &ServiceStatus<'_>, emit: Emit<'_>) {
     if !service.failed_on().is_empty() {
         emit(Trouble::ServiceFault.after(0).of_service(index));
     }
+    let owner_warns = service.owner().is_some_and(|owner| service.report(owner).warning.is_some());
+    if owner_warns && service.condition() == Condition::Running {
+        // The freeze of a backup must page nobody.
+        emit(Trouble::ServiceDown.after(START_MS).of_service(index));
+    }
     if !service.nodes_with(|report| report.error_mark.is_some()).is_empty() {
         emit(Trouble::FileSystemErrors.after(0).of_service(index));
     }

@@ -47,7 +47,7 @@ impl Level {
                     | Trace::FenceNotDone(_)
                     | Trace::FencingBlocker(_)
                     | Trace::AdmissionDelayed(_)
-                    | Trace::Service(ServiceEvent::Failed(..) | ServiceEvent::NotDone(_)),
+                    | Trace::Service(ServiceEvent::Failed(..) | ServiceEvent::Warned(..) | ServiceEvent::NotDone(_)),
                 ),
             ) => Level::Warning,
             _ => Level::Info,

@@ -161,6 +161,11 @@ impl Services {
             if let Some(failure) = new.failure.filter(|_| new.failure != old.failure) {
                 effects.log(ServiceEvent::Failed(spec.id, from, failure));
             }
+            if let Some(warning) = new.warning
+                && new.warning != old.warning
+            {
+                effects.log(ServiceEvent::Warned(spec.id, from, warning));
+            }
             if new.tainted && !old.tainted {
                 effects.log(ServiceEvent::Tainted(spec.id, from));
             }

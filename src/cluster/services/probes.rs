@@ -82,7 +82,7 @@ impl Probes {
         if before != (self.found.is_empty(), self.exclusive.is_empty()) {
             self.rounds = 0;
         }
-        self.has_timed_out |= outcome == Outcome::Failed(Fault::TimedOut);
+        self.has_timed_out |= matches!(outcome, Outcome::Failed(Fault::TimedOut | Fault::Late));
         self.is_seen |= outcome == Outcome::FoundExclusive || self.exclusive.is_empty();
         // A start elsewhere may be waiting for this round. After a timeout it asks only what protects the data.
         let mut rest = usize::from(resource) + 1..spec.resources.len();

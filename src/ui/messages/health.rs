@@ -82,6 +82,7 @@ fn service_clause(row: &Row<'_>, reason: Reason, f: &mut Formatter<'_>) -> fmt::
     let name = row.name();
     let nodes = some_nodes(row.snapshot, reason.nodes());
     match reason.trouble {
+        Trouble::ServiceDown if row.condition() == Condition::Running => write!(f, "service {name} does not work"),
         Trouble::ServiceDown => {
             write!(f, "service {name} is not running ({})", row.condition().as_str())?;
             let waits = matches!(row.condition(), Condition::Silent | Condition::Waiting);

@@ -111,10 +111,21 @@ impl Display for WithNames<'_, (ServiceId, Failure)> {
     }
 }
 
+/// Which resource of the service has trouble that is no failure so far, and what trouble.
+pub fn warning(snapshot: &Snapshot<'_>, id: ServiceId, warning: Failure) -> impl Display {
+    from_fn(move |f| {
+        resource_name(snapshot, id, warning.resource).fmt(f)?;
+        match warning.operation {
+            Operation::Probe => f.write_str(" has not answered its probe, which is repeated"),
+            _ => f.write_str(" has not answered its check, which is repeated"),
+        }
+    })
+}
+
 impl Display for Plain<Fault> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(match self.0 {
-            Fault::TimedOut => "timed out",
+            Fault::TimedOut | Fault::Late => "timed out",
             Fault::Exit(code @ 129..=192) => return write!(f, "killed by signal {}", code - 128),
             Fault::Exit(code) => return write!(f, "exit code {code}"),
             Fault::Errno(errno) => return Plain(Errno(errno.into())).fmt(f),
@@ -144,7 +155,7 @@ pub fn remedy(snapshot: &Snapshot<'_>, id: ServiceId, failure: Failure) -> &'sta
     match (failure.fault, failure.operation) {
         (Fault::TimedOut, Operation::Start) => "see `events` there, or raise start_ms",
         (Fault::TimedOut, Operation::Stop) => "see `events` there, or raise stop_ms",
-        (Fault::TimedOut, _) => "see `events` there, or raise check_timeout_ms",
+        (Fault::TimedOut | Fault::Late, _) => "see `events` there, or raise check_timeout_ms",
         (Fault::Exit(_) | Fault::Errno(_) | Fault::NotRunning, _) => "`events` there has the details",
         (Fault::NotInstalled, _) => "install it, or the tool that `events` there names",
         (Fault::Misconfigured, _) => "`events` there says what to correct",
@@ -253,6 +264,9 @@ impl Display for WithNames<'_, ServiceEvent> {
             ServiceEvent::Failed(id, node, failure) => {
                 let head = if needs_repair(failure) { "ALARM: service" } else { "Service" };
                 write!(f, "{head} {} on {}: {}.", name(id), on(node), WithNames(snapshot, (id, failure)))
+            }
+            ServiceEvent::Warned(id, node, failure) => {
+                write!(f, "Service {} on {}: {}.", name(id), on(node), warning(snapshot, id, failure))
             }
             ServiceEvent::Tainted(id, node) => write!(
                 f,

@@ -9,7 +9,7 @@ use crate::base::{NodeId, ServiceId};
 use crate::cluster::services::{StuckNotReset, TaintedNotReset};
 use crate::cluster::status::Stage;
 use crate::cluster::status::service::NotReset;
-use crate::ui::messages::services::{remedy, resource_name, some_nodes};
+use crate::ui::messages::services::{remedy, resource_name, some_nodes, warning};
 use crate::ui::messages::{Age, Plain, WithNames};
 use crate::ui::snapshot::Snapshot;
 
@@ -60,6 +60,7 @@ pub fn each(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     }
     row.tainted().iter().try_for_each(|node| tainted(row, node, emit))?;
     earlier_failure(row, emit)?;
+    warnings(row, emit)?;
     error_mark(row, emit)?;
     strays(row, emit)?;
     directive(row, emit)
@@ -72,6 +73,18 @@ fn silent(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
         "no answer comes from {owner}. No other node starts the service while that pause is tolerated. If {owner} has \
          failed, `fence {owner}` ends the wait."
     ))
+}
+
+/// Rule S11: trouble that is only told. That of the owner comes first, and one standby stands for all.
+fn warnings(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
+    let (snapshot, id) = (row.snapshot, row.service.id());
+    let nodes = row.nodes_with(|report| report.warning.is_some());
+    for nodes in [nodes.intersection(row.holders()), nodes.without(row.holders())] {
+        let Some(first) = nodes.first().and_then(|node| row.report(node).warning) else { continue };
+        let alike = some_nodes(snapshot, row.nodes_with(|report| report.warning == Some(first)));
+        emit(format_args!("warning on {alike}: {}; {}.", warning(snapshot, id, first), remedy(snapshot, id, first)))?;
+    }
+    Ok(())
 }
 
 /// An ext4 that works, although a kernel has met an error in it.

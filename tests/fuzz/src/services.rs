@@ -114,6 +114,7 @@ fn service_report(input: &mut Input<'_>) -> ServiceReport {
         overdue: input.flag().then(|| input.u8()),
         awaits_check: input.peek() & 0x20 != 0,
         error_mark: (input.peek() & 0x40 != 0).then(|| input.peek()),
+        warning: (input.peek() & 0x20 != 0).then_some(failure),
         finding: input.flag().then(|| Finding {
             resource: input.u8(),
             exclusive: input.flag(),

@@ -15,7 +15,7 @@ use quorate::health::Onsets;
 use quorate::ui::health::{Verdict, facts};
 use quorate::ui::{AgentInfo, Snapshot, answer};
 
-use super::service_texts::{CRASHED, Edit, MISSING, REFUSED, World};
+use super::service_texts::{CRASHED, Edit, MISSING, REFUSED, UNANSWERED, World};
 use crate::support::lab::{Lab, tolerate_stalls};
 use crate::support::process::{wait_for, wait_until};
 use crate::support::scene::{add_foreign_key, node, set};
@@ -65,6 +65,7 @@ const STATES: &[(Edit, u64, &str)] = &[
         5,
         "critical: service web is not running (failed)",
     ),
+    (|w| w.and(|w| w.report(1).warning = Some(UNANSWERED)), 120, "critical: service web does not work"),
     (|w| w.agreed(Verb::Stop, None).stuck(OnStuck::Ask), 5, "critical: service web is not running (stuck)"),
     (|w| w.and(|w| w.status.nodes[1].returned_keys = set(&[4])), 5, "critical: a fenced node may have written"),
     (

@@ -45,6 +45,7 @@ unit = "apache2.service"
 const BUSY: Failure = Failure { resource: 0, operation: Operation::Stop, fault: Fault::Busy };
 pub const REFUSED: Failure = Failure { resource: 0, operation: Operation::Start, fault: Fault::MountRefused };
 pub const CRASHED: Failure = Failure { resource: 1, operation: Operation::Check, fault: Fault::NotRunning };
+pub const UNANSWERED: Failure = Failure { fault: Fault::TimedOut, ..CRASHED };
 pub const MISSING: Failure = Failure { resource: 1, operation: Operation::Probe, fault: Fault::NotInstalled };
 
 fn request(verb: Verb, to: Option<u8>) -> ServiceRequest {
@@ -188,6 +189,7 @@ fn every_situation_is_explained() {
         ("no standby", |w| w.unable(3, MISSING).agreed(Verb::Drain, Some(2)), &["service move web", "may drain"]),
         ("failed everywhere", |w| w.unable(1, REFUSED).unable(2, REFUSED).unable(3, MISSING), &["clustat -s web"]),
         ("marked as having errors", |w| w.and(|w| w.report(1).error_mark = Some(0)), &[]),
+        ("a check is repeated", |w| w.and(|w| w.report(1).warning = Some(UNANSWERED)), &[]),
         ("a member still probes", |w| w.is(1, State::Stopped).is(4, State::Unknown), &[]),
         ("moved", |w| w.agreed(Verb::Move, Some(1)), &[]),
         ("stopped", |w| w.is(1, State::Stopped).agreed(Verb::Stop, None), &[]),
@@ -380,6 +382,7 @@ fn events_name_the_service_and_alarms_reach_the_hooks() {
         world.agreed(verb, Some(2));
     }
     world.log(ServiceEvent::GaveUp(web, 5_000)).log(ServiceEvent::NotDone(request(Verb::Stop, None)));
+    world.log(ServiceEvent::Warned(web, node(2), UNANSWERED));
     world.log(ServiceEvent::LeaseLost).log(ServiceEvent::LeaseRenewed);
     world.traces.record(90_000, AgentEvent::Core(Trace::SelfFence(SelfFence::ServiceStuck(web))));
     golden("services-events.txt", &world.ask("events").1);

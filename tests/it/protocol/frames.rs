@@ -152,6 +152,7 @@ fn services() -> Message {
         was_well: true,
         overdue: Some(7),
         error_mark: Some(7),
+        warning: Some(failure),
         finding: Some(Finding { resource: 7, exclusive: true, confirmed: true, in_order: true }),
         record: Record::HasRun,
     };

@@ -361,7 +361,7 @@ impl Model for World {
                 self.budget.failures -= u8::from(!good);
                 self.step(node, |Machine { services, resource, .. }, _| {
                     resource.active &= !(resource.operation.take() == Some(Operation::Stop) && good);
-                    services.done(1, if good { Outcome::Done } else { Outcome::Failed(Fault::TimedOut) });
+                    services.done(1, if good { Outcome::Done } else { Outcome::Failed(Fault::Exit(1)) });
                 });
             }
             Step::Path(node, path) => {

@@ -8,6 +8,7 @@
 //! ```
 
 mod operations;
+mod warnings;
 
 use super::context::{Context, Effects};
 use super::probes::Probes;
@@ -20,6 +21,7 @@ use crate::base::service::{
 };
 use crate::cluster::event::Op;
 use crate::cluster::trace::ServiceEvent;
+use warnings::Warnings;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 /// Pause after this node has given a service up. It doubles with each one that has run out, up to 320 s. So no
@@ -51,6 +53,7 @@ struct InFlight {
     op: Op,
     resource: u8,
     operation: Operation,
+    begun_ms: u64,
     /// A failure would be due to an outage that the service cannot be blamed for.
     excused: bool,
     /// A timeout would be due to such an outage.
@@ -146,6 +149,7 @@ pub(super) struct Instance {
     unverified: ResourceSet,
     /// The resources whose last operation was a check that found a mark of errors.
     error_marks: ResourceSet,
+    warnings: Warnings,
     stopping: Stopping,
     in_flight: Option<InFlight>,
     /// When each resource is due for its next check, or for another attempt to stop it.
@@ -174,6 +178,7 @@ impl Instance {
             started: ResourceSet::EMPTY,
             unverified: ResourceSet::EMPTY,
             error_marks: ResourceSet::EMPTY,
+            warnings: Warnings::default(),
             stopping: Stopping::default(),
             in_flight: None,
             due_ms: [0; RESOURCES_MAX],
@@ -218,7 +223,7 @@ impl Instance {
     /// The report on this service. `node_obstacle`: why this node can neither run it nor probe it.
     pub fn report(&self, node_obstacle: Option<Obstacle>, now_ms: u64) -> ServiceReport {
         let failed = self.history.pause.map(|(failure, _)| failure).or(self.unfit).map(Obstacle::Failed);
-        let failed = self.awaits_mount().then_some(Obstacle::Booting).or(failed);
+        let failed = self.awaits_answer().then_some(Obstacle::Booting).or(failed);
         let probing = self.state == State::Stopped && !self.probes.have_result() && node_obstacle.is_none();
         ServiceReport {
             state: if probing { State::Unknown } else { self.state },
@@ -233,6 +238,7 @@ impl Instance {
             was_well: self.stopping.was_well,
             overdue: self.in_flight.filter(|it| it.overdue_ms.is_none()).map(|in_flight| in_flight.resource),
             error_mark: self.error_marks.first().map(|index| index as u8),
+            warning: self.warnings.first(),
             finding: self.finding(),
             record: match self.state {
                 _ if !self.untried.is_empty() => Record::Untried,
@@ -255,7 +261,8 @@ impl Instance {
         if self.state != state {
             (self.state, self.since_ms) = (state, cx.now_ms);
             self.stopping.was_well &= matches!(state, State::Stopping | State::Stuck);
-            // A probe or a check would describe the state before.
+            // A warning, a probe or a check would describe the state before.
+            self.warnings = Warnings::default();
             self.in_flight.take_if(|in_flight| in_flight.operation.only_reads());
             effects.log(ServiceEvent::State(self.spec.id, cx.me, state));
         }
@@ -396,6 +403,10 @@ impl Instance {
         }
         self.fault_ms.take_if(|fault_ms| cx.now_ms >= *fault_ms + self.spec.taint_ms(&cx.timing));
         self.take_outcome(has_successor, cx, effects);
+        if duty == Duty::Freeze {
+            // No later check would take a warning back.
+            self.warnings = Warnings::default();
+        }
         self.complete(cx, effects);
         if matches!(self.state, State::Stopped | State::Found | State::Starting) {
             self.history.end_pause_if_due(cx.now_ms);

@@ -31,7 +31,7 @@ impl Instance {
         let is_due = |index: &usize| cx.now_ms >= self.due_ms[*index];
         let (operation, index) = match self.state {
             State::Unknown | State::Stopped | State::Found => {
-                let urgent = urgent || self.awaits_mount();
+                let urgent = urgent || self.awaits_answer();
                 (Operation::Probe, self.probes.due(urgent, cx.now_ms).filter(|_| node_obstacle.is_none()))
             }
             // During a pause, the resources before the one that has failed are looked after as if the service ran.
@@ -51,9 +51,15 @@ impl Instance {
         }
     }
 
-    /// Rule S10: until a required mount has had its time, the node is still booting as far as this service goes.
-    pub(super) fn awaits_mount(&self) -> bool {
-        self.unfit.is_some_and(|failure| failure.fault == Fault::MountUnderWay)
+    /// Rules S10 and S11: until a required mount or a late probe has had its time, the node is still booting as far as
+    /// this service goes. So it is neither chosen nor waited for.
+    pub(super) fn awaits_answer(&self) -> bool {
+        match self.unfit.map(|failure| failure.fault) {
+            Some(Fault::MountUnderWay) => true,
+            // The finding of a node that boots would count without a second round.
+            Some(Fault::Late) => self.finding().is_none(),
+            _ => false,
+        }
     }
 
     fn is_paused_at(&self, resource: Option<usize>) -> bool {
@@ -76,8 +82,16 @@ impl Instance {
         }
         let op = effects.begin(self.spec.id, resource, operation, timeout_ms);
         let overdue_ms = Some(cx.now_ms + u64::from(timeout_ms) + OVERDUE_MS);
-        self.in_flight =
-            Some(InFlight { op, resource, operation, excused: false, may_block: false, overdue_ms, outcome: None });
+        self.in_flight = Some(InFlight {
+            op,
+            resource,
+            operation,
+            begun_ms: cx.now_ms,
+            excused: false,
+            may_block: false,
+            overdue_ms,
+            outcome: None,
+        });
     }
 
     /// Records the result of an operation, if it is this service's.
@@ -101,7 +115,8 @@ impl Instance {
         if in_flight.overdue_ms.take_if(|at_ms| is_at_work && cx.now_ms >= *at_ms).is_some() {
             effects.log(ServiceEvent::Overdue(self.spec.id, in_flight.resource));
         }
-        let InFlight { resource, operation, excused, may_block, outcome: Some(outcome), .. } = *in_flight else {
+        let InFlight { resource, operation, begun_ms, excused, may_block, outcome: Some(outcome), .. } = *in_flight
+        else {
             return;
         };
         let excused = excused || (may_block && outcome == Outcome::Failed(Fault::TimedOut));
@@ -127,8 +142,11 @@ impl Instance {
             }
             _ => 0,
         };
+        let counts = operation.only_reads() && !(excused && failure.is_some());
+        let is_repeated = counts && self.warn(index, failure, begun_ms, cx, effects);
         match (operation, failure) {
             (Operation::Probe, Some(_)) if excused => {}
+            (Operation::Probe, _) if is_repeated => self.probed(Outcome::Failed(Fault::Late), cx, effects),
             (Operation::Probe, _) => self.probed(outcome, cx, effects),
             (Operation::Start, None) => {
                 self.started.set(index, true);
@@ -148,7 +166,7 @@ impl Instance {
                     self.enter(State::Stopping, cx, effects);
                 }
             }
-            (Operation::Check, Some(_)) if excused || self.duty == Duty::Freeze => {}
+            (Operation::Check, Some(_)) if excused || is_repeated || self.duty == Duty::Freeze => {}
             // With several addresses, the first one without a link stands for all.
             (Operation::Check, Some(Failure { fault: Fault::NoLink | Fault::Inactive, .. }))
                 if self.unfit.is_some() => {}
@@ -156,10 +174,38 @@ impl Instance {
         }
     }
 
+    /// Rule S11: tells of a probe or a check without an answer. True if it is repeated, and has not failed yet.
+    fn warn(
+        &mut self,
+        index: usize,
+        failure: Option<Failure>,
+        begun_ms: u64,
+        cx: &Context<'_>,
+        effects: &mut dyn Effects,
+    ) -> bool {
+        let Some(failure) = failure.filter(|failure| failure.fault == Fault::TimedOut) else {
+            self.warnings.answered(index);
+            return false;
+        };
+        let before = self.warnings.first();
+        self.warnings.count(index, cx.now_ms - begun_ms);
+        let is_repeated = self.warnings.tolerate(failure, self.spec.resources[index].check_timeout_ms);
+        self.warnings.count(index, self.due_ms[index].saturating_sub(cx.now_ms));
+        if let Some(warning) = self.warnings.first()
+            && before != Some(warning)
+        {
+            effects.log(ServiceEvent::Warned(self.spec.id, cx.me, warning));
+        }
+        is_repeated
+    }
+
     fn probed(&mut self, outcome: Outcome, cx: &Context<'_>, effects: &mut dyn Effects) {
         let was_confirmed = self.finding().is_some_and(|finding| finding.confirmed);
         if let Some(unfit) = self.probes.record(outcome, &self.spec, cx.now_ms) {
-            if let Some(failure) = unfit.filter(|it| self.unfit != unfit && it.fault != Fault::MountUnderWay) {
+            if let Some(failure) = unfit
+                && self.unfit != unfit
+                && !matches!(failure.fault, Fault::MountUnderWay | Fault::Late)
+            {
                 effects.log(ServiceEvent::Failed(self.spec.id, cx.me, failure));
             }
             self.unfit = unfit;

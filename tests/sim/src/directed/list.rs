@@ -381,6 +381,8 @@ macro_rules! each_directed_scenario {
             s10_service_runs_only_with_its_required_mount,
             s10_standby_boots_until_its_mount_is_there,
             s10_preference_to_be_apart_keeps_nothing_down,
+            s11_late_check_is_told_and_repeated,
+            s11_late_probe_is_repeated,
             place_upgrade_is_no_failure,
             place_unfit_node_is_skipped,
             place_outage_of_the_owner_moves_the_service,

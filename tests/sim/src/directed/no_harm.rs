@@ -1,4 +1,4 @@
-//! Services that do no harm: the rules S3 to S10.
+//! Services that do no harm: the rules S3 to S11.
 
 use quorate::base::directives::{Flags, ServiceRequest, Verb};
 use quorate::base::service::Operation::{Check, Probe, Start, Stop};
@@ -120,7 +120,8 @@ pub(super) fn s4_pause_in_a_check_restarts_nothing() {
     // This pause is too short to end the lease, which would excuse the check as well.
     let mut world = pair("ping", 2);
     let checks = times(&world, Check, DAEMON).len();
-    world.add_defect(Defect::Hangs(Check), set(&[2]), DAEMON, 10 * S);
+    // Three checks time out, and the first of them does not count.
+    world.add_defect(Defect::Hangs(Check), set(&[2]), DAEMON, 28 * S);
     reach(&mut world, "a check has begun", |world| times(world, Check, DAEMON).len() > checks);
     world.pause(node(2), true);
     wait(&mut world, S);
@@ -491,4 +492,40 @@ pub(super) fn s7_nodes_of_one_side_take_turns_after_a_tie() {
     assert!(world.run_until(within, |world| world.is_paused(node(3))), "not reached: the end of the tie");
     assert!(!other.run_until(world.now() - other.now(), |world| world.is_paused(node(4))), "node 4 is first");
     check_never(&world, node(4), S, prepares);
+}
+
+fn warning(world: &World, on: u8) -> Option<Fault> {
+    world.report_of(node(on), 0).expect("it is a member").warning.map(|warning| warning.fault)
+}
+
+/// S11: a check that times out is told at once. Only the third one in a row restarts the resource.
+pub(super) fn s11_late_check_is_told_and_repeated() {
+    let mut world = running(&[web(&[2, 3])]);
+    for _ in 0..2 {
+        world.add_defect(Defect::Hangs(Check), set(&[2]), DAEMON, 20 * S);
+        stays(&mut world, 10 * S);
+        assert_eq!(warning(&world, 2), Some(Fault::TimedOut));
+        stays(&mut world, 15 * S);
+        assert_eq!(warning(&world, 2), None);
+    }
+    world.add_defect(Defect::Hangs(Check), set(&[2]), DAEMON, 27 * S);
+    wait(&mut world, 27 * S);
+    assert_eq!((times(&world, Start, DAEMON).len(), times(&world, Start, MOUNT).len()), (2, 1));
+}
+
+/// S11: a node whose probe times out is neither chosen nor waited for, and has failed only after the third time.
+pub(super) fn s11_late_probe_is_repeated() {
+    let mut world = booting(Options::calm(3, true), &[web(&[3, 2])]);
+    let obstacle = |world: &World| world.report_of(node(3), 0).and_then(|report| report.obstacle);
+    world.add_defect(Defect::Hangs(Probe), set(&[3]), DAEMON, FOREVER);
+    reach(&mut world, "a probe has begun", |world| !times(world, Probe, DAEMON).is_empty());
+    wait(&mut world, 20 * S);
+    assert_eq!((obstacle(&world), warning(&world, 3)), (Some(Obstacle::Booting), Some(Fault::TimedOut)));
+    assert_eq!(world.answering(ADDRESS), set(&[2]));
+    let mut recovered = world.clone();
+    recovered.repair_resources();
+    wait(&mut recovered, 3 * S);
+    assert_eq!((obstacle(&recovered), warning(&recovered, 3)), (None, None));
+    wait(&mut world, 10 * S);
+    assert!(matches!(obstacle(&world), Some(Obstacle::Failed(failure)) if failure.fault == Fault::TimedOut));
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::base::service::{Fault, Operation, Outcome, ServiceReport};
+use quorate::base::service::{Fault, Operation, Outcome, STANDSTILL_MS, ServiceReport};
 use quorate::base::{NodeId, NodeSet, ServiceId};
 use quorate::cluster::event::{Op, System};
 use quorate::cluster::services::Supervised;
@@ -41,7 +41,8 @@ pub(super) struct Job {
     /// When it ends unless it hangs.
     ready: Micros,
     deadline: Micros,
-    /// The deadline by the machine's clock.
+    /// Its beginning and its deadline by the machine's clock.
+    begun_ms: u64,
     deadline_ms: u64,
 }
 
@@ -52,6 +53,8 @@ pub struct Host {
     pub(super) jobs: Vec<Job>,
     /// The resources whose last operation was a stop that failed.
     pub(super) stuck: BTreeSet<Resource>,
+    /// Since when, by the machine's clock, the checks of these resources have had no clear answer.
+    unanswered_ms: BTreeMap<Resource, u64>,
     /// The configuration by which the agent finds a service's resources.
     pub(super) specs: Vec<ServiceSpec>,
     /// When the system has finished booting.
@@ -166,7 +169,8 @@ impl World {
         self.check_call(call, &spec, view);
         self.check_reason(call, &spec, view);
         self.services.calls.push(call);
-        let deadline_ms = self.machines[node].clock.ms(self.now) + u64::from(timeout_ms);
+        let begun_ms = self.machines[node].clock.ms(self.now);
+        let deadline_ms = begun_ms + u64::from(timeout_ms);
         let slow = self.has_defect(node, resource, Defect::Slow);
         let ready =
             self.now + if slow { self.services.rng.between(S, 4 * S) } else { self.services.rng.between(MS, 40 * MS) };
@@ -180,6 +184,7 @@ impl World {
             operation,
             ready,
             deadline: self.now + u64::from(timeout_ms) * MS,
+            begun_ms,
             deadline_ms,
         });
         if operation == Operation::Start && !is_required(resource) {
@@ -216,11 +221,12 @@ impl World {
 
     fn next_result(&mut self, node: usize) -> Option<Input> {
         let mut ready = self.machines[node].host.jobs.iter().filter(|job| self.now >= job.ready);
-        let (Job { op, service, resource, operation, deadline_ms, .. }, outcome) = ready.find_map(|job| {
+        let (job, outcome) = ready.find_map(|job| {
             let timeout =
                 (self.now >= job.deadline && !self.is_repairing(node, job)).then_some(Outcome::Failed(Fault::TimedOut));
             Some((*job, self.outcome(node, job).or(timeout)?))
         })?;
+        let Job { op, service, resource, operation, deadline_ms, .. } = job;
         let works = !self.has_defect(node, resource, Defect::Crashes);
         let machine = &mut self.machines[node];
         let host = &mut machine.host;
@@ -229,6 +235,8 @@ impl World {
             // The script's own timeout has counted a pause. That is no reason for a stop.
             return Some(Input::ResourceDone(op, Outcome::Failed(Fault::TimedOut)));
         }
+        let must_be_repeated = self.must_be_repeated(node, &job, outcome);
+        let host = &mut self.machines[node].host;
         match (operation, outcome) {
             (Operation::Start, Outcome::Done) => _ = host.held.entry(resource).and_modify(|held| held.works = works),
             (Operation::Stop, Outcome::Done | Outcome::DoneAfterIoError) => {
@@ -254,12 +262,30 @@ impl World {
         if let Outcome::Failed(fault) = outcome
             && operation != Operation::Probe
             && fault != Fault::Upgrading
+            && !must_be_repeated
         {
             let lasts = fault == Fault::NoLink || is_required(resource) || operation == Operation::Start;
             host.reasons.failed(service, lasts.then_some(resource));
             self.count_service(format!("failed {operation:?}s").to_lowercase());
         }
         Some(Input::ResourceDone(op, outcome))
+    }
+
+    /// S11: a check without a clear answer is no reason for a stop until that has lasted for three time limits.
+    fn must_be_repeated(&mut self, node: usize, job: &Job, outcome: Outcome) -> bool {
+        let machine = &mut self.machines[node];
+        let host = &mut machine.host;
+        if job.operation != Operation::Check || outcome != Outcome::Failed(Fault::TimedOut) {
+            if !matches!(outcome, Outcome::Failed(_)) {
+                host.unanswered_ms.remove(&job.resource);
+            }
+            return false;
+        }
+        let since_ms = *host.unanswered_ms.entry(job.resource).or_insert(job.begun_ms);
+        let mut resources = host.specs.iter().filter(|spec| spec.id == job.service).flat_map(|spec| &spec.resources);
+        let Some(resource) = resources.find(|resource| resource.digest == job.resource) else { return false };
+        // The core may read its clock a little later, and does not count a longer standstill.
+        machine.clock.ms(self.now) + STANDSTILL_MS < since_ms + 3 * u64::from(resource.check_timeout_ms)
     }
 
     fn supervised(&self, node: usize, job: &Job) -> Option<Supervised<'_>> {

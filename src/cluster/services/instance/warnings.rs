@@ -1,0 +1,43 @@
+//! Trouble of resources that is told, and not acted on (rule S11).
+
+use crate::base::limits::RESOURCES_MAX;
+use crate::base::service::Failure;
+
+/// A probe or a check is repeated for this many times its time limit before it has failed.
+const TIME_LIMITS: u64 = 3;
+
+/// The warnings about the resources of one service, in its present state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub(super) struct Warnings {
+    /// By resource: the probe or the check that has not passed, and is being repeated.
+    repeated: [Option<Failure>; RESOURCES_MAX],
+    /// By resource: the time that such attempts have taken since the last pass. Only attempts add to it, so an outage
+    /// in which nothing is checked does not.
+    repeated_ms: [u32; RESOURCES_MAX],
+}
+
+impl Warnings {
+    /// The one that the node reports.
+    pub fn first(&self) -> Option<Failure> {
+        self.repeated.iter().flatten().copied().next()
+    }
+
+    /// A resource has given a clear answer, good or bad.
+    pub fn answered(&mut self, index: usize) {
+        self.repeated[index] = None;
+        self.repeated_ms[index] = 0;
+    }
+
+    /// Counts time in which a resource has not passed.
+    pub fn count(&mut self, index: usize, ms: u64) {
+        self.repeated_ms[index] = self.repeated_ms[index].saturating_add(ms.try_into().unwrap_or(u32::MAX));
+    }
+
+    /// Takes an attempt that has not passed. True if the resource has time left for another.
+    pub fn tolerate(&mut self, failure: Failure, timeout_ms: u32) -> bool {
+        let index = usize::from(failure.resource);
+        let has_time = u64::from(self.repeated_ms[index]) < TIME_LIMITS * u64::from(timeout_ms);
+        self.repeated[index] = has_time.then_some(failure);
+        has_time
+    }
+}
