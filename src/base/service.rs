@@ -155,6 +155,8 @@ pub enum Outcome {
     DoneAfterIoError,
     /// Only for a check: the resource works, but its file system is marked as having errors.
     DoneWithErrorMark,
+    /// Only for a probe or a check: like `Done`, but there is trouble to tell of. Nothing is done about it (rule S11).
+    Warning(Fault),
 }
 
 impl Outcome {
@@ -206,12 +208,21 @@ pub enum Fault {
     MountUnderWay,
     /// Only for a probe: it has timed out, and is repeated before that counts (rule S11).
     Late,
+    /// Only for a warning: a test write to the file system has not ended.
+    WriteHangs,
+    /// Only for a warning: a test write to the file system has failed with this errno.
+    WriteFailed(u8),
 }
 
 impl Fault {
     /// True if a package manager has caused it, and nothing is wrong.
     pub const fn is_of_upgrade(self) -> bool {
         matches!(self, Fault::Upgrading | Fault::Upgraded)
+    }
+
+    /// True if a file system takes no writes.
+    pub const fn is_of_writes(self) -> bool {
+        matches!(self, Fault::WriteHangs | Fault::WriteFailed(_))
     }
 }
 

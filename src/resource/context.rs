@@ -36,6 +36,10 @@ pub trait Resource {
     fn probe(&self, cx: &Context<'_>) -> Result<Outcome, Fault>;
     fn start(&self, cx: &Context<'_>) -> Result<(), Fault>;
     fn check(&self, cx: &Context<'_>) -> Result<(), Fault>;
+    /// Rule S11: after a check has passed and was reported, tries a write. This may hang for any length of time.
+    fn test_writes(&self, _: &Context<'_>) -> Outcome {
+        Outcome::Done
+    }
     fn stop(&self, cx: &Context<'_>) -> Result<(), Fault>;
 }
 

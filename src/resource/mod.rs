@@ -57,7 +57,7 @@ pub fn serve() -> bool {
         }
         Kind::Unit(name) => operate(&unit::Unit(name), cx),
         Kind::Agent { agent, name, parameters } => {
-            operate(&script::Scripted(&ocf::Agent { agent, name, parameters }), cx)
+            operate(&script::Scripted(&ocf::Agent { agent, name, parameters }), cx);
         }
         Kind::Program(argv) => operate(&script::Scripted(&program::Program(argv)), cx),
         Kind::Requires(required) => operate(required, cx),
@@ -88,5 +88,8 @@ fn operate(resource: &dyn Resource, cx: &Context<'_>) {
     // From the report on, a daemon may depend on this process.
     process::outlive_parent();
     cx.report(cx.task.op, result);
+    if result.is_ok() && cx.task.tests_writes {
+        cx.report(cx.task.op, Ok(resource.test_writes(cx)));
+    }
     cx.discard_output();
 }

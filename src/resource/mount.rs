@@ -388,6 +388,20 @@ impl Resource for Mount<'_> {
         }
     }
 
+    /// Writes and syncs a block of a file without a name. This hangs for as long as the file system is frozen.
+    fn test_writes(&self, cx: &Context<'_>) -> Outcome {
+        let Ok(Some((mounted, root))) = self.in_place(cx) else { return Outcome::Done };
+        if mounted.read_only {
+            return Outcome::Done;
+        }
+        match write_block(&root) {
+            Ok(()) => Outcome::Done,
+            // The driver has no such files, or the directory is protected. That says nothing about the service's files.
+            Err(Errno::OPNOTSUPP | Errno::PERM | Errno::ACCESS) => Outcome::Done,
+            Err(errno) => Outcome::Warning(Fault::WriteFailed(errno.raw_os_error() as u8)),
+        }
+    }
+
     fn stop(&self, cx: &Context<'_>) -> Result<(), Fault> {
         let mounts = self.mounts(cx)?;
         if let Some(first) = mounts.first() {
@@ -401,6 +415,18 @@ impl Resource for Mount<'_> {
         witness.confirm(self.device, cx);
         Ok(())
     }
+}
+
+/// Goes through the cache, because only there a failed write leaves the trace that the stop looks for (rule V7).
+fn write_block(root: &OwnedFd) -> Result<(), Errno> {
+    let file = rustix::fs::openat(root, ".", OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty())?;
+    // An ext4 reserves its last blocks for root, so this process could write where a daemon cannot.
+    if rustix::fs::fstatvfs(&file)?.f_bavail == 0 {
+        return Err(Errno::NOSPC);
+    }
+    // Not zeros, which an array need not store.
+    rustix::io::write(&file, &[0x51; 4096])?;
+    rustix::fs::fsync(&file)
 }
 
 /// The earlier mounts of the service; `None` for one that is not in its place.

@@ -51,6 +51,8 @@ pub struct Task {
     pub exclusive: bool,
     /// See `Supervised::is_forgotten`.
     pub is_forgotten: bool,
+    /// If this check of a mount passes, the process goes on with a test write, and sends a second outcome for that.
+    pub tests_writes: bool,
     /// Time between two checks.
     pub check_ms: u32,
     /// The time until the agent kills the process. Neither pauses of the machine nor `DiskWork` count.

@@ -91,6 +91,11 @@ impl Child {
         PollFd::new(&self.socket, PollFlags::IN)
     }
 
+    /// Lets it go on, and keeps only the way to its reports. The loop reaps it like an orphan.
+    pub fn release(self) -> OwnedFd {
+        self.socket
+    }
+
     pub fn kill(self) -> Killed {
         program::kill_group_of(self.pid);
         Killed(self.pid)

@@ -4,6 +4,7 @@
 mod child;
 mod deadline;
 mod runner;
+mod write_test;
 
 use std::process::Stdio;
 
@@ -206,6 +207,7 @@ impl Resources {
                 trust_stop: resource.trust_stop,
                 exclusive: resource.exclusive.unwrap_or_else(|| defaults::exclusive(&resource.kind)),
                 is_forgotten: runner.is_forgotten,
+                tests_writes: matches!(resource.kind, Kind::Mount { .. }) && runner.is_write_due(job, now_ms),
                 check_ms: resource.check_ms,
                 limit_ms: job.deadline.left_ms(),
                 lease_ms,

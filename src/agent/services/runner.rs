@@ -9,6 +9,7 @@ use rustix::process::Pid;
 
 use super::child::{Child, Killed};
 use super::deadline::Deadline;
+use super::write_test::WriteTest;
 use crate::base::limits::RESOURCES_MAX;
 use crate::base::service::{Fault, Operation, Outcome};
 use crate::base::{CRC32C, ServiceId};
@@ -45,6 +46,10 @@ pub struct Runner {
     ports: [Option<OwnedFd>; RESOURCES_MAX],
     /// By resource: the findings of its operations.
     pub memories: [Memory; RESOURCES_MAX],
+    /// By resource: the test writes of a mount.
+    write_tests: [WriteTest; RESOURCES_MAX],
+    /// The process of the job goes on with one of them.
+    tests_writes: bool,
     job: Option<Job>,
     /// `None` while the job waits. Then whether it was handed to a process.
     begun: Option<Result<(), Errno>>,
@@ -86,6 +91,7 @@ impl Runner {
         if !job.operation.only_reads() {
             // A lease holder would bring its endpoint back.
             self.kill(job);
+            self.write_tests[job.resource] = WriteTest::default();
         }
         self.memories[job.resource].disk_work = None;
         (self.job, self.begun, self.retry_ms) = (Some(job), None, None);
@@ -126,8 +132,14 @@ impl Runner {
         })
     }
 
+    /// True if this job, which is about to begin on a mount, is to end with a test write.
+    pub fn is_write_due(&mut self, job: Job, now_ms: u64) -> bool {
+        job.operation == Operation::Check && self.write_tests[job.resource].poll(now_ms)
+    }
+
     /// Begins the job that is ready. There is no task if the configuration no longer has its resource.
     pub fn begin(&mut self, job: Job, task: Option<Task>) {
+        self.tests_writes = task.as_ref().is_some_and(|task| task.tests_writes);
         self.begun = Some(match (&mut self.children[job.resource], task) {
             (Some(lease_holder), _) => lease_holder.send(ToLeaseHolder::Check(job.op)),
             (place, Some(task)) => Child::spawn(&task, task.kind.is_endpoint() && job.operation == Operation::Start)
@@ -171,6 +183,15 @@ impl Runner {
         if self.is_news(job, outcome, text) {
             text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()).for_each(log);
         }
+        let has_passed = job.operation == Operation::Check && !matches!(outcome, Outcome::Failed(_));
+        let write_test = &mut self.write_tests[job.resource];
+        if has_passed
+            && self.tests_writes
+            && let Some(child) = self.children[job.resource].take()
+        {
+            write_test.begin(child.release(), now_ms);
+        }
+        let outcome = if has_passed { write_test.amend(outcome) } else { outcome };
         match (job.operation, outcome, self.has_lease_holder(job.resource)) {
             (Operation::Start, Outcome::Done, true) | (Operation::Check, _, true) => {}
             // The group may contain a daemon.

@@ -236,6 +236,7 @@ impl Display for Plain<Errno> {
             libc::ENOENT | libc::ENODEV | libc::ENXIO | libc::ENOMEDIUM => "not found",
             libc::EIO | libc::EREMOTEIO => "input/output error",
             libc::EROFS => "read-only file system",
+            libc::ENOSPC => "no space left",
             libc::EBADE => "reservation conflict",
             libc::ENOEXEC => "wrong executable format",
             libc::ENOMEM | libc::ENOBUFS | libc::EAGAIN => "out of memory or processes",

@@ -115,8 +115,9 @@ impl Display for WithNames<'_, (ServiceId, Failure)> {
 pub fn warning(snapshot: &Snapshot<'_>, id: ServiceId, warning: Failure) -> impl Display {
     from_fn(move |f| {
         resource_name(snapshot, id, warning.resource).fmt(f)?;
-        match warning.operation {
-            Operation::Probe => f.write_str(" has not answered its probe, which is repeated"),
+        match (warning.operation, warning.fault) {
+            (_, fault) if fault.is_of_writes() => write!(f, " takes no writes ({})", Plain(fault)),
+            (Operation::Probe, _) => f.write_str(" has not answered its probe, which is repeated"),
             _ => f.write_str(" has not answered its check, which is repeated"),
         }
     })
@@ -128,7 +129,8 @@ impl Display for Plain<Fault> {
             Fault::TimedOut | Fault::Late => "timed out",
             Fault::Exit(code @ 129..=192) => return write!(f, "killed by signal {}", code - 128),
             Fault::Exit(code) => return write!(f, "exit code {code}"),
-            Fault::Errno(errno) => return Plain(Errno(errno.into())).fmt(f),
+            Fault::WriteHangs => "a test write hangs",
+            Fault::Errno(errno) | Fault::WriteFailed(errno) => return Plain(Errno(errno.into())).fmt(f),
             Fault::NotRunning | Fault::Inactive => "not active",
             Fault::NotInstalled => "not installed",
             Fault::Misconfigured => "misconfigured",
@@ -166,6 +168,8 @@ pub fn remedy(snapshot: &Snapshot<'_>, id: ServiceId, failure: Failure) -> &'sta
         (Fault::Busy, _) => "end the process that uses it, see `events` there",
         (Fault::NoLink, _) => "check the address for a typo, then the interface and its cable",
         (Fault::Io, _) => "see `dmesg` there, and check the disk, its paths, and the free space of a thin pool",
+        (Fault::WriteHangs, _) => "unless a backup has frozen it, check its disk",
+        (Fault::WriteFailed(_), _) => "check its free space, that of a thin pool, and `dmesg` there",
         (Fault::NotMounted, _) => "mount it there",
         (Fault::MountUnderWay, _) => "`status` there shows what the mount waits for",
         (Fault::Inactive, _) => "start and enable it there",

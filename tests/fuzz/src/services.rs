@@ -72,6 +72,7 @@ fn fault(input: &mut Input<'_>) -> Fault {
     let code = input.peek();
     input.pick(&[
         Fault::TimedOut,
+        Fault::WriteHangs,
         Fault::NoLink,
         Fault::NotRunning,
         Fault::Upgraded,
@@ -83,7 +84,8 @@ fn fault(input: &mut Input<'_>) -> Fault {
 pub fn outcome(input: &mut Input<'_>) -> Outcome {
     match input.u8() {
         ..0xa0 => Outcome::Done,
-        0xa0..0xa8 => Outcome::DoneWithErrorMark,
+        0xa0..0xa4 => Outcome::DoneWithErrorMark,
+        0xa4..0xa8 => Outcome::Warning(fault(input)),
         0xa8..0xb0 => Outcome::DoneAfterIoError,
         0xb0..0xb8 => Outcome::Found,
         0xb8..0xc0 => Outcome::FoundExclusive,

@@ -7,6 +7,7 @@ use std::process::Command;
 use quorate::config::Cluster;
 use quorate::config::service::{Kind, Resource, Resources, Service, Services};
 
+use super::mounts::{Disk, mount_of};
 use super::rig::{Background, LONG_MS, count_processes, exists, isolated, read, script, sh, text};
 use crate::support::lab::{Lab, tolerate_stalls};
 use crate::support::process::{wait_for, wait_until};
@@ -186,6 +187,55 @@ fn a_check_that_hangs_delays_no_stop_and_retries_are_logged_once() {
         wait_until("the stop is retried", || read("/run/calls").matches("stop").count() >= 3);
         assert_eq!(lab.events(1).iter().filter(|event| event.contains("refuses")).count(), 1);
     });
+}
+
+#[test]
+fn a_file_system_that_takes_no_writes_is_told_and_left_alone() {
+    isolated(|| {
+        let disk = Disk::new("/run/image");
+        sh("mkfs.ext4 -q /run/image");
+        let lab = lab(&[resource(mount_of(&disk, "").task.kind), Resource { check_timeout_ms: 2_000, ..program() }]);
+        let mut agent = lab.start(1);
+        agent.wait_line("Service web is running");
+        let is_told = |text: &str| lab.quorate(1, &["services"]).1.contains(text);
+        script("/run/on-status", "echo >>/run/checks; [ ! -e /run/frozen ] || sleep 600");
+        let frozen = Frozen::new();
+        sh("touch /run/frozen");
+        wait_until("the freeze is told", || is_told("mount /run/www takes no writes (a test write hangs)"));
+        sh(": >/run/checks");
+        wait_until("four checks have timed out", || std::fs::read("/run/checks").unwrap().len() > 4);
+        sh("rm /run/frozen");
+        drop(frozen);
+        wait_until("its end is told", || !is_told("warning"));
+
+        // This leaves the blocks that are reserved for root.
+        sh(
+            "chmod 777 /run/www; ! setpriv --reuid 1 --regid 1 --clear-groups cp /dev/zero /run/www/full; sync -f /run/www",
+        );
+        sh("head -c 100k /dev/zero >/run/www/more");
+        wait_until("the lack of space is told", || is_told("takes no writes (no space left)"));
+        sh("rm /run/www/full");
+        wait_until("its end is told", || !is_told("warning"));
+        assert_eq!(read("/run/calls"), "start my-vm1");
+        assert_eq!(sh("ls -A /run/www"), "lost+found\nmore");
+        command(&lab, &["service", "stop", "web", "--yes"]);
+    });
+}
+
+/// Keeps /run/www frozen. A test that fails must thaw it, or its writers could not be killed.
+struct Frozen;
+
+impl Frozen {
+    fn new() -> Frozen {
+        sh("fsfreeze --freeze /run/www");
+        Frozen
+    }
+}
+
+impl Drop for Frozen {
+    fn drop(&mut self) {
+        let _ = Command::new("fsfreeze").args(["--unfreeze", "/run/www"]).status();
+    }
 }
 
 #[test]

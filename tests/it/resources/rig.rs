@@ -151,6 +151,7 @@ impl Rig {
             limit_ms: 0,
             exclusive: false,
             is_forgotten: false,
+            tests_writes: false,
             disks: quorate::base::DiskSet::ALL,
             lease_ms: boottime_ms() + u64::from(LONG_MS),
             node: text("my-vm1"),

@@ -73,6 +73,7 @@ kinds! {
     "exclusive resource found" = Event::ResourceDone { outcome: Outcome::FoundExclusive, .. },
     "resource done after an error" = Event::ResourceDone { outcome: Outcome::DoneAfterIoError, .. },
     "resource marked as having errors" = Event::ResourceDone { outcome: Outcome::DoneWithErrorMark, .. },
+    "resource warns" = Event::ResourceDone { outcome: Outcome::Warning(_), .. },
     "mount under way" = Event::ResourceDone { outcome: Outcome::Failed(service::Fault::MountUnderWay), .. },
     "resource failed" = Event::ResourceDone { outcome: Outcome::Failed(_), .. },
 }

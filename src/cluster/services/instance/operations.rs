@@ -115,22 +115,24 @@ impl Instance {
         if in_flight.overdue_ms.take_if(|at_ms| is_at_work && cx.now_ms >= *at_ms).is_some() {
             effects.log(ServiceEvent::Overdue(self.spec.id, in_flight.resource));
         }
-        let InFlight { resource, operation, begun_ms, excused, may_block, outcome: Some(outcome), .. } = *in_flight
-        else {
+        let ended = *in_flight;
+        let InFlight { resource, operation, excused, may_block, outcome: Some(outcome), .. } = ended else {
             return;
         };
         let excused = excused || (may_block && outcome == Outcome::Failed(Fault::TimedOut));
         self.in_flight = None;
         let failure = match outcome {
             Outcome::Done | Outcome::DoneAfterIoError | Outcome::DoneWithErrorMark => None,
-            Outcome::Found | Outcome::FoundExclusive => None,
+            Outcome::Found | Outcome::FoundExclusive | Outcome::Warning(_) => None,
             Outcome::Failed(fault) => Some(Failure { resource, operation, fault }),
         };
         if operation != Operation::Probe && outcome.is_io_error() {
             self.taint(cx, effects);
         }
         let index = usize::from(resource);
-        self.error_marks.set(index, outcome == Outcome::DoneWithErrorMark);
+        if !matches!(outcome, Outcome::Warning(_)) {
+            self.error_marks.set(index, outcome == Outcome::DoneWithErrorMark);
+        }
         let check_ms = self.spec.resources[index].check_ms;
         self.due_ms[index] = match self.state {
             // A fault that is over must not look like a lasting one, which moves the service after `io_timeout_ms`.
@@ -143,7 +145,7 @@ impl Instance {
             _ => 0,
         };
         let counts = operation.only_reads() && !(excused && failure.is_some());
-        let is_repeated = counts && self.warn(index, failure, begun_ms, cx, effects);
+        let is_repeated = counts && self.warn(ended, outcome, cx, effects);
         match (operation, failure) {
             (Operation::Probe, Some(_)) if excused => {}
             (Operation::Probe, _) if is_repeated => self.probed(Outcome::Failed(Fault::Late), cx, effects),
@@ -174,29 +176,43 @@ impl Instance {
         }
     }
 
-    /// Rule S11: tells of a probe or a check without an answer. True if it is repeated, and has not failed yet.
-    fn warn(
-        &mut self,
-        index: usize,
-        failure: Option<Failure>,
-        begun_ms: u64,
-        cx: &Context<'_>,
-        effects: &mut dyn Effects,
-    ) -> bool {
-        let Some(failure) = failure.filter(|failure| failure.fault == Fault::TimedOut) else {
-            self.warnings.answered(index);
-            return false;
-        };
+    /// Rule S11: records the trouble of a probe or a check. True if it is repeated, and has not failed yet.
+    fn warn(&mut self, ended: InFlight, outcome: Outcome, cx: &Context<'_>, effects: &mut dyn Effects) -> bool {
+        let InFlight { resource, operation, begun_ms, .. } = ended;
+        let warning = |fault| Failure { resource, operation, fault };
         let before = self.warnings.first();
-        self.warnings.count(index, cx.now_ms - begun_ms);
-        let is_repeated = self.warnings.tolerate(failure, self.spec.resources[index].check_timeout_ms);
-        self.warnings.count(index, self.due_ms[index].saturating_sub(cx.now_ms));
-        if let Some(warning) = self.warnings.first()
-            && before != Some(warning)
+        let mut is_repeated = false;
+        match outcome {
+            Outcome::Failed(fault @ Fault::TimedOut) => is_repeated = self.repeat(warning(fault), begun_ms, cx),
+            Outcome::Warning(fault) => self.warnings.answered(resource.into(), Some(warning(fault))),
+            _ => self.warnings.answered(resource.into(), None),
+        }
+        if let Some(first) = self.warnings.first()
+            && before != Some(first)
         {
-            effects.log(ServiceEvent::Warned(self.spec.id, cx.me, warning));
+            effects.log(ServiceEvent::Warned(self.spec.id, cx.me, first));
         }
         is_repeated
+    }
+
+    /// Counts an attempt that has not passed. True if the resource has time left for another.
+    fn repeat(&mut self, failure: Failure, begun_ms: u64, cx: &Context<'_>) -> bool {
+        let index = usize::from(failure.resource);
+        let timeout_ms = self.spec.resources[index].check_timeout_ms;
+        if self.warnings.lacks_writes() {
+            // A restart would not help, and its stop would end the freeze of a backup.
+            return self.warnings.tolerate(failure, timeout_ms);
+        }
+        // An earlier mount may be the cause, and must get to say so before the time is up.
+        for (earlier, due_ms) in self.due_ms[..index].iter_mut().enumerate() {
+            if !self.warnings.is_repeated(earlier) {
+                *due_ms = cx.now_ms.min(*due_ms);
+            }
+        }
+        self.warnings.count(index, cx.now_ms - begun_ms);
+        let has_time = self.warnings.tolerate(failure, timeout_ms);
+        self.warnings.count(index, self.due_ms[index].saturating_sub(cx.now_ms));
+        has_time
     }
 
     fn probed(&mut self, outcome: Outcome, cx: &Context<'_>, effects: &mut dyn Effects) {

@@ -9,6 +9,8 @@ const TIME_LIMITS: u64 = 3;
 /// The warnings about the resources of one service, in its present state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub(super) struct Warnings {
+    /// By resource: the `Outcome::Warning` of its last clear answer.
+    given: [Option<Failure>; RESOURCES_MAX],
     /// By resource: the probe or the check that has not passed, and is being repeated.
     repeated: [Option<Failure>; RESOURCES_MAX],
     /// By resource: the time that such attempts have taken since the last pass. Only attempts add to it, so an outage
@@ -17,13 +19,24 @@ pub(super) struct Warnings {
 }
 
 impl Warnings {
-    /// The one that the node reports.
+    /// The one that the node reports. A file system that takes no writes explains the silence of a daemon.
     pub fn first(&self) -> Option<Failure> {
-        self.repeated.iter().flatten().copied().next()
+        self.given.iter().chain(&self.repeated).flatten().copied().next()
+    }
+
+    /// Is the probe or the check of this resource being repeated?
+    pub fn is_repeated(&self, index: usize) -> bool {
+        self.repeated[index].is_some()
+    }
+
+    /// Does a file system of the service take no writes?
+    pub fn lacks_writes(&self) -> bool {
+        self.given.iter().flatten().any(|warning| warning.fault.is_of_writes())
     }
 
     /// A resource has given a clear answer, good or bad.
-    pub fn answered(&mut self, index: usize) {
+    pub fn answered(&mut self, index: usize, warning: Option<Failure>) {
+        self.given[index] = warning;
         self.repeated[index] = None;
         self.repeated_ms[index] = 0;
     }

@@ -383,6 +383,7 @@ macro_rules! each_directed_scenario {
             s10_preference_to_be_apart_keeps_nothing_down,
             s11_late_check_is_told_and_repeated,
             s11_late_probe_is_repeated,
+            s11_frozen_mount_is_only_told,
             place_upgrade_is_no_failure,
             place_unfit_node_is_skipped,
             place_outage_of_the_owner_moves_the_service,

@@ -529,3 +529,19 @@ pub(super) fn s11_late_probe_is_repeated() {
     wait(&mut world, 10 * S);
     assert!(matches!(obstacle(&world), Some(Obstacle::Failed(failure)) if failure.fault == Fault::TimedOut));
 }
+
+/// S11: a daemon that waits for a frozen file system is left alone, however seldom the mount is checked. One that has
+/// died is restarted all the same.
+pub(super) fn s11_frozen_mount_is_only_told() {
+    let mut spec = web(&[2, 3]);
+    spec.resources[MOUNT as usize].check_ms = 60_000;
+    let mut world = running(&[spec]);
+    world.add_defect(Defect::Warns(Check), set(&[2]), MOUNT, FOREVER);
+    world.add_defect(Defect::Hangs(Check), set(&[2]), DAEMON, 100 * S);
+    stays(&mut world, 110 * S);
+    assert_eq!(warning(&world, 2), Some(Fault::WriteHangs));
+    assert!(!world.report_of(node(2), 0).expect("it is a member").tainted);
+    world.end_resource(DAEMON);
+    wait(&mut world, 5 * S);
+    assert_eq!((times(&world, Start, DAEMON).len(), times(&world, Start, MOUNT).len()), (2, 1));
+}

@@ -248,7 +248,7 @@ impl World {
                     self.disks[disk].paths[node].gave_up = outcome == Outcome::Done;
                 }
             }
-            (Operation::Check, Outcome::Done | Outcome::DoneWithErrorMark) => {
+            (Operation::Check, Outcome::Done | Outcome::DoneWithErrorMark | Outcome::Warning(_)) => {
                 host.reasons.passed(service, resource);
                 self.services.checked.insert(resource);
             }
@@ -335,6 +335,7 @@ impl World {
             Start | Check if !endpoint && (disk.unmapped_until > self.now || path.errors == 1_000_000) => EIO,
             Start if !endpoint && !disk.target.lets_write(self.nexus_of(node, index)) => EIO,
             Check if !held.is_some_and(|held| held.works) || (endpoint && !self.has_lease(node)) => Fault::NotRunning,
+            Check if has(Defect::Warns(Check)) => return Some(Outcome::Warning(Fault::WriteHangs)),
             Check if is_mount(job.resource) && has(Defect::NeedsRepair) => return Some(Outcome::DoneWithErrorMark),
             _ => return Some(Outcome::Done),
         };

@@ -39,6 +39,8 @@ pub enum Defect {
     NeedsRepair,
     /// It ends just after each start.
     Crashes,
+    /// This probe or check passes with a warning.
+    Warns(Operation),
     /// Its check has this result.
     CheckSays(Fault),
 }
@@ -127,6 +129,12 @@ impl World {
             }
             Incident::Stray => self.start_by_hand(node, daemon),
             Incident::StartByHand if is_required(resource) => {}
+            // A backup has frozen the mount under the daemon. It gets no incident of its own, which would change the
+            // incidents of the kept seeds.
+            Incident::Defect(Defect::Hangs(Operation::Check)) if is_mount(resource) && length % 2 == 0 => {
+                self.add_defect(Defect::Warns(Operation::Check), nodes, resource, length);
+                self.add_defect(Defect::Hangs(Operation::Check), nodes, daemon, length);
+            }
             Incident::Defect(defect) => self.add_defect(defect, nodes, resource, length),
             Incident::Death => self.end_resource(resource),
             Incident::Wedge => {
