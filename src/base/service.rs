@@ -212,6 +212,10 @@ pub enum Fault {
     WriteHangs,
     /// Only for a warning: a test write to the file system has failed with this errno.
     WriteFailed(u8),
+    /// The resource's `check` program has ended with this exit code.
+    CheckFailed(u8),
+    /// Only for a warning: the resource's `check` program cannot be run.
+    CheckMissing,
 }
 
 impl Fault {

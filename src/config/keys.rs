@@ -8,6 +8,7 @@ use heapless::{String, Vec};
 
 use super::hook::Kinds;
 use super::refusal::{CheckError, refuse};
+use super::service::CheckCommand;
 use super::{Address, Demand};
 use crate::base::{ClusterId, DiskSet, NodeId, ServiceSet};
 
@@ -159,6 +160,7 @@ setting! {
     [u8; 32]: Text;
     [u8; 6]: Text;
     Kinds: List;
+    CheckCommand: List;
     ServiceSet: List;
     DiskSet: List;
 }

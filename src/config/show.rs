@@ -11,7 +11,7 @@ use super::heuristic::Probe;
 use super::hook::Kinds;
 use super::keys::{Key, Setting};
 use super::program::CommandLine;
-use super::service::{Kind, Packed, Required};
+use super::service::{CheckCommand, Kind, Packed, Required};
 use super::{Address, Cluster, Demand, Login, Timing, Workload};
 use crate::base::{ClusterId, DiskSet, NodeId, ServiceSet, mac};
 
@@ -319,6 +319,12 @@ impl Show for Probe {
             }
             other => out.line(key.part("target"), &Quoted(other)),
         }
+    }
+}
+
+impl Show for CheckCommand {
+    fn show(&self, key: &'static Key, out: &mut Lines<'_>) -> fmt::Result {
+        out.list(key, &self.0)
     }
 }
 

@@ -8,7 +8,7 @@ use super::defaults;
 use super::hook::Kinds;
 use super::keys::{ANY, Key, NEEDED, Setting, Takes, table};
 use super::program::CommandLine;
-use super::service::{Kind, PREFERRED_MAX, Packed, Resources, Services};
+use super::service::{CheckCommand, Kind, PREFERRED_MAX, Packed, Resources, Services};
 use super::{Address, Demand, Login, Probe, Workload};
 use crate::base::limits::{
     DATA_DISKS_MAX, HEURISTICS_MAX, HOOKS_MAX, LABEL_BYTES_MAX, MOUNTS_MAX, NAME_BYTES_MAX, NETWORKS_MAX, NODES_MAX,
@@ -186,6 +186,9 @@ table! {
         /// A check that takes longer is repeated, and has failed after three times this time. Keep it above
         /// `timing.io_timeout_ms` if the check touches a disk.
         check_timeout_ms: u32 = defaults::check_timeout_ms(&kind) => "by kind", 100..=3600000;
+        /// `agent`, `program`, `unit`: a program and its arguments. It exits with 0 if the daemon works. The start waits
+        /// for that, and each check runs it.
+        check: Option<CheckCommand> = None => "none";
         /// `agent`, `program`: the exit code of `stop` says whether it has stopped. Its status is asked only on the
         /// owner, so no start by hand is noticed on another node.
         trust_stop: bool = false;

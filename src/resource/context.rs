@@ -6,6 +6,7 @@ use std::io::{self, PipeReader};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, Stdio};
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -55,12 +56,22 @@ pub struct Context<'a> {
     output: RefCell<Vec<u8>>,
     /// The pipe of the last program, which a daemon may have inherited.
     pipe: RefCell<Option<PipeReader>>,
+    /// The thread that reads such a pipe of an earlier program.
+    reader: RefCell<Option<JoinHandle<()>>>,
 }
 
 impl<'a> Context<'a> {
     pub fn new(task: &'a Task) -> Context<'a> {
-        let (notes, output, pipe) = Default::default();
-        Context { task, begun_ms: clock::boottime_ms().into(), memory: Cell::new(task.memory), notes, output, pipe }
+        let (notes, output, pipe, reader) = Default::default();
+        Context {
+            task,
+            begun_ms: clock::boottime_ms().into(),
+            memory: Cell::new(task.memory),
+            notes,
+            output,
+            pipe,
+            reader,
+        }
     }
 
     /// The time that the operation has in all.
@@ -96,7 +107,7 @@ impl<'a> Context<'a> {
 
     /// Pauses before another attempt. False once this share of the time is used.
     pub fn may_retry_until(&self, percent: u64) -> bool {
-        self.counting(STANDSTILL_MS, || std::thread::sleep(RETRY));
+        self.counting(STANDSTILL_MS, || thread::sleep(RETRY));
         self.elapsed_ms() * 100 < self.limit_ms() * percent
     }
 
@@ -263,10 +274,22 @@ impl<'a> Context<'a> {
 
     /// Reads the output of a daemon for as long as it has the pipe open. Without a reader it would die of SIGPIPE.
     pub fn discard_output(&self) {
-        if let Some(pipe) = self.pipe.take() {
-            while matches!(read(&pipe, &mut [0; 4096]), Ok(1..) | Err(Errno::INTR)) {}
+        self.pipe.take().into_iter().for_each(discard);
+        if let Some(reader) = self.reader.take() {
+            let _ = reader.join();
         }
     }
+
+    /// Begins with that in a thread, so that this operation can run further programs after the daemon's start.
+    pub fn set_output_aside(&self) {
+        if let Some(pipe) = self.pipe.take() {
+            self.reader.replace(thread::Builder::new().spawn(|| discard(pipe)).ok());
+        }
+    }
+}
+
+fn discard(pipe: PipeReader) {
+    while matches!(read(&pipe, &mut [0; 4096]), Ok(1..) | Err(Errno::INTR)) {}
 }
 
 /// The share of an operation's time until which a program that is due now waits for a process. A stop whose script

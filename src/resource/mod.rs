@@ -5,6 +5,7 @@
 
 mod address;
 mod cgroup;
+mod check;
 mod context;
 mod device;
 mod endpoint;
@@ -74,10 +75,12 @@ fn operate(resource: &dyn Resource, cx: &Context<'_>) {
             }
             result => result,
         },
-        Operation::Start => resource.start(cx).map(|()| Outcome::Done),
-        Operation::Check => {
-            resource.check(cx).map(|()| if cx.memory().error_mark { Outcome::DoneWithErrorMark } else { Outcome::Done })
-        }
+        Operation::Start => resource.start(cx).and_then(|()| check::await_pass(resource, cx)).map(|()| Outcome::Done),
+        Operation::Check => match resource.check(cx) {
+            Ok(()) if cx.memory().error_mark => Ok(Outcome::DoneWithErrorMark),
+            Ok(()) => check::run(cx),
+            Err(fault) => Err(fault),
+        },
         Operation::Stop => {
             // A stop that succeeds clears the memory.
             cx.remember(|memory| memory.resists_stops = true);

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::DiskSet;
 use crate::base::limits::{DATA_DISKS_MAX, NAME_BYTES_MAX, PATH_BYTES_MAX, RESOURCES_MAX};
 use crate::base::service::{Operation, Outcome};
-use crate::config::service::Kind;
+use crate::config::service::{CheckCommand, Kind};
 
 /// Maximum length of the text that an operation leaves for the event log.
 pub const TEXT_BYTES_MAX: usize = 2048;
@@ -45,6 +45,8 @@ pub struct Task {
     pub mounts_are_under_way: bool,
     /// The findings of earlier operations.
     pub memory: Memory,
+    /// See `Resource::check`.
+    pub check: Option<CheckCommand>,
     /// See `Resource::trust_stop`.
     pub trust_stop: bool,
     /// See `Resource::exclusive`.

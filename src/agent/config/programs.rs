@@ -34,9 +34,9 @@ fn check_services(running: &Cluster, next: &Cluster, dir: &Path, file: &Path) ->
     let mut buffer = [0; ALLOWED_BYTES_MAX];
     let (mut read, mut refusal) = (None, None);
     for service in next.services.iter() {
-        for ref kind in service.kinds() {
+        for ref kind in service.to_approve() {
             let (Some(name), word) = (needs_approval(kind, dir), kind.as_str()) else { continue };
-            if running.services.has(&|known| known == kind) {
+            if running.services.has_approved(kind) {
                 continue;
             }
             let length = read
@@ -171,6 +171,10 @@ mod tests {
              {{ kind = 'program', program = '/bin/x', stop_ms = 999 }}, {{ kind = 'program', program = {installed:?} }}"
         ));
         assert_eq!(check(&free), Ok(()));
+
+        let checked = with_resources("{ kind = 'program', program = '/bin/x', check = ['/bin/ask', '-q'] }");
+        assert!(check(&checked).unwrap_err().ends_with("allowed: `program /bin/ask`"));
+        assert_eq!(check_services(&checked, &checked, &dir, &file), Ok(()));
 
         let next = with_resources(
             "{ kind = 'mount', device = 'lun:0', directory = '/w' }, { kind = 'unit', unit = 'a.service' }, \

@@ -204,6 +204,7 @@ impl Resources {
                 requires_a_mount: earlier().any(|kind| matches!(kind, Kind::Requires(Required::Mount { .. }))),
                 mounts_are_under_way: self.mounts_are_under_way,
                 memory: runner.memories[job.resource],
+                check: resource.check.clone(),
                 trust_stop: resource.trust_stop,
                 exclusive: resource.exclusive.unwrap_or_else(|| defaults::exclusive(&resource.kind)),
                 is_forgotten: runner.is_forgotten,

@@ -18,8 +18,8 @@ pub(super) fn summary(service: &Service, cluster: &Cluster) -> String {
 pub(super) fn approvals(running: &Cluster, next: &Cluster) -> String {
     let mut lines = String::new();
     for service in next.services.iter() {
-        let is_new = |kind: &Kind| !running.services.has(&|old| old == kind);
-        for kind in service.kinds().filter(is_new) {
+        let is_new = |kind: &Kind| !running.services.has_approved(kind);
+        for kind in service.to_approve().filter(is_new) {
             lines.extend(kind.approval().map(|name| format!("\n    {} {name}", kind.as_str())));
         }
     }

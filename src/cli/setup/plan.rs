@@ -298,7 +298,8 @@ impl Planner<'_> {
     fn allow(&self, machine: &Survey) -> Option<String> {
         let mut command = String::new();
         for service in self.cluster.services.iter() {
-            for line in service.kinds().filter_map(|kind| Some(format!("{} {}", kind.as_str(), kind.approval()?))) {
+            for line in service.to_approve().filter_map(|kind| Some(format!("{} {}", kind.as_str(), kind.approval()?)))
+            {
                 if !machine.all("allowed").contains(&line.as_str()) {
                     command += &append(&line, "/etc/quorate/allowed");
                 }

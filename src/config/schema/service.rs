@@ -13,7 +13,7 @@ use crate::base::limits::DATA_DISKS_MAX;
 use crate::base::nearest::nearest;
 use crate::base::{DiskSet, NodeId, ServiceSet};
 use crate::config::refusal::{CheckError, refuse};
-use crate::config::service::{Kind, Packed, Required, Resource, Resources, Service, Services};
+use crate::config::service::{CheckCommand, Kind, Packed, Required, Resource, Resources, Service, Services};
 
 /// The keys of each kind of resource.
 const KEYS: [(&str, &[&str]); 8] = [
@@ -108,6 +108,15 @@ impl Read for DiskSet {
         // More disks than a set can hold are refused with [[data]].
         let index = |device| index_of(&device, "data", "device").map(|index| index.min(DATA_DISKS_MAX - 1));
         at.is_written().then(|| at.elements().map(index).collect()).transpose()
+    }
+}
+
+impl Read for CheckCommand {
+    fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
+        if !at.is_written() {
+            return Ok(None);
+        }
+        list(at).map(|argv| Some(CheckCommand(argv)))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use core::fmt::Display;
 
-use super::{Kind, Required, Resource, Service, overlap};
+use super::{CheckCommand, Kind, Required, Resource, Service, overlap};
 use crate::base::limits::ALL_RESOURCES_MAX;
 use crate::config::program::{self, printable};
 use crate::config::refusal::{CheckError, Report, bad_name, refuse};
@@ -35,6 +35,7 @@ pub(in crate::config) fn check(cluster: &Cluster, report: &mut dyn Report) {
         for (index, whole) in service.resources.iter().enumerate() {
             let (path, kind) = (format_args!("service[{at}].resource[{}]", index + 1), &whole.kind);
             report.note(options(&path, &whole));
+            report.note(check_command(&path, &whole));
             report.note(overlap::with_cluster(&path, kind, cluster));
             let outcome = resource(&path, kind, cluster, report);
             report.note(outcome);
@@ -59,6 +60,21 @@ fn options(path: &dyn Display, resource: &Resource) -> Result<(), CheckError> {
     } else {
         Ok(())
     }
+}
+
+fn check_command(path: &dyn Display, resource: &Resource) -> Result<(), CheckError> {
+    let Some(CheckCommand(argv)) = &resource.check else { return Ok(()) };
+    if !matches!(resource.kind, Kind::Agent { .. } | Kind::Program(_) | Kind::Unit(_)) {
+        return refuse!("{path}.check"; "only an agent, a program or a unit can have a check"; "move it to the daemon");
+    }
+    if !argv.starts_with('/') {
+        return refuse!(
+            "{path}.check";
+            "the list must begin with the absolute path of a program";
+            "write it like [\"/usr/bin/pg_isready\", \"--quiet\"]"
+        );
+    }
+    program::check(&format_args!("{path}.check"), argv)
 }
 
 /// Rule S6, as far as names tell. The probe and the start of a resource look at the devices themselves.

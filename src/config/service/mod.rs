@@ -38,6 +38,11 @@ impl Services {
         self.iter().any(|service| service.kinds().any(|kind| test(&kind)))
     }
 
+    /// Is it among what a node has allowed for these services?
+    pub fn has_approved(&self, kind: &Kind) -> bool {
+        self.iter().any(|service| service.to_approve().any(|known| known == *kind))
+    }
+
     /// The first address whose link is monitored. Its network counts as that of the clients (rule S7).
     pub fn first_address(&self) -> Option<Kind> {
         let is_it = |it: &Resource| matches!(it.kind, Kind::Address { .. }) && it.monitor_link != Some(false);
@@ -61,6 +66,12 @@ impl Service {
         self.resources.iter().map(|resource| resource.kind)
     }
 
+    /// All that a node has to allow before it takes the service: its resources, and each `check` as a program.
+    pub fn to_approve(&self) -> impl Iterator<Item = Kind> {
+        let checks = self.resources.iter().filter_map(|resource| Some(Kind::Program(resource.check?.0)));
+        self.kinds().chain(checks)
+    }
+
     /// CRC-32C of the definition without its time limits. Their defaults depend on the resource agents of the machine
     /// that compiles it, which must not keep nodes from voting together.
     pub fn digest(&self) -> u32 {
@@ -74,6 +85,10 @@ impl Service {
         self.kinds().fold(0, |before: u32, kind| digest(&(before, kind)))
     }
 }
+
+/// The program that asks a daemon whether it works: path and arguments, with a NUL between them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckCommand(pub String<COMMAND_BYTES_MAX>);
 
 /// CRC-32C of a service or of a part of one.
 fn digest(part: &impl Serialize) -> u32 {

@@ -117,6 +117,10 @@ pub fn warning(snapshot: &Snapshot<'_>, id: ServiceId, warning: Failure) -> impl
         resource_name(snapshot, id, warning.resource).fmt(f)?;
         match (warning.operation, warning.fault) {
             (_, fault) if fault.is_of_writes() => write!(f, " takes no writes ({})", Plain(fault)),
+            (_, Fault::CheckMissing) => f.write_str(" has a `check` that cannot be run"),
+            (_, Fault::CheckFailed(code)) => {
+                write!(f, " has not passed its `check` (exit code {code}), which is repeated")
+            }
             (Operation::Probe, _) => f.write_str(" has not answered its probe, which is repeated"),
             _ => f.write_str(" has not answered its check, which is repeated"),
         }
@@ -129,6 +133,8 @@ impl Display for Plain<Fault> {
             Fault::TimedOut | Fault::Late => "timed out",
             Fault::Exit(code @ 129..=192) => return write!(f, "killed by signal {}", code - 128),
             Fault::Exit(code) => return write!(f, "exit code {code}"),
+            Fault::CheckFailed(code) => return write!(f, "exit code {code} of its `check`"),
+            Fault::CheckMissing => "its `check` cannot be run",
             Fault::WriteHangs => "a test write hangs",
             Fault::Errno(errno) | Fault::WriteFailed(errno) => return Plain(Errno(errno.into())).fmt(f),
             Fault::NotRunning | Fault::Inactive => "not active",
@@ -168,6 +174,8 @@ pub fn remedy(snapshot: &Snapshot<'_>, id: ServiceId, failure: Failure) -> &'sta
         (Fault::Busy, _) => "end the process that uses it, see `events` there",
         (Fault::NoLink, _) => "check the address for a typo, then the interface and its cable",
         (Fault::Io, _) => "see `dmesg` there, and check the disk, its paths, and the free space of a thin pool",
+        (Fault::CheckFailed(_), _) => "`events` there has the output of that program",
+        (Fault::CheckMissing, _) => "install that program there, or correct its path",
         (Fault::WriteHangs, _) => "unless a backup has frozen it, check its disk",
         (Fault::WriteFailed(_), _) => "check its free space, that of a thin pool, and `dmesg` there",
         (Fault::NotMounted, _) => "mount it there",

@@ -21,6 +21,7 @@ pub fn configured() -> Services {
         stop_ms: 1000,
         check_ms: 500,
         check_timeout_ms: 1000,
+        check: None,
         trust_stop: false,
         exclusive: None,
         monitor_link: None,

@@ -29,6 +29,7 @@ pub fn resource(kind: Kind) -> Resource {
         stop_ms: LONG_MS,
         check_ms: 200,
         check_timeout_ms: LONG_MS,
+        check: None,
         trust_stop: false,
         exclusive: None,
         monitor_link: None,
@@ -208,16 +209,13 @@ fn a_file_system_that_takes_no_writes_is_told_and_left_alone() {
         drop(frozen);
         wait_until("its end is told", || !is_told("warning"));
 
-        // This leaves the blocks that are reserved for root.
-        sh(
-            "chmod 777 /run/www; ! setpriv --reuid 1 --regid 1 --clear-groups cp /dev/zero /run/www/full; sync -f /run/www",
-        );
-        sh("head -c 100k /dev/zero >/run/www/more");
+        // This leaves most of the blocks that are reserved for root.
+        sh("fallocate --length $(($(stat --file-system --format '%a * %S' /run/www) + 65536)) /run/www/full");
         wait_until("the lack of space is told", || is_told("takes no writes (no space left)"));
         sh("rm /run/www/full");
         wait_until("its end is told", || !is_told("warning"));
         assert_eq!(read("/run/calls"), "start my-vm1");
-        assert_eq!(sh("ls -A /run/www"), "lost+found\nmore");
+        assert_eq!(sh("ls -A /run/www"), "lost+found");
         command(&lab, &["service", "stop", "web", "--yes"]);
     });
 }

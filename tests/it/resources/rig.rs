@@ -146,6 +146,7 @@ impl Rig {
             requires_a_mount: false,
             mounts_are_under_way: false,
             memory: Memory::default(),
+            check: None,
             trust_stop: false,
             check_ms: 5_000,
             limit_ms: 0,

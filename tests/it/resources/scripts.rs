@@ -1,11 +1,12 @@
 //! The exit codes and the environment of programs and resource agents.
 
-use quorate::base::service::Fault::{Busy, Exit, Misconfigured, NotInstalled, NotRunning};
+use quorate::base::service::Fault::{Busy, CheckFailed, CheckMissing, Exit, Misconfigured, NotInstalled, NotRunning};
 use quorate::base::service::Operation::{Check, Probe, Start, Stop};
-use quorate::base::service::Outcome::{Done, Failed, Found};
-use quorate::config::service::Kind;
+use quorate::base::service::Outcome::{Done, Failed, Found, Warning};
+use quorate::config::service::{CheckCommand, Kind};
 
-use super::rig::{Rig, isolated, read, script, sh, text};
+use super::rig::{Rig, exists, isolated, read, script, sh, text};
+use crate::support::process::wait_until;
 
 #[test]
 fn a_program_speaks_the_codes_of_an_init_script() {
@@ -170,5 +171,48 @@ fn one_failed_status_of_a_daemon_that_may_be_alive_is_no_failed_check() {
     isolated(|| {
         script("/run/init", "[ -e /run/asked ] || { touch /run/asked; exit 3; }");
         Rig::new(Kind::Program(text("/run/init"))).expect(Check, Done);
+    });
+}
+
+/// A script whose daemon writes to the output of its start once /run/go exists, and the `check` /run/ask.
+fn checked() -> Rig {
+    let daemon = "until [ -e /run/go ]; do sleep 0.05; done; seq 500000 && touch /run/ready";
+    let actions = format!("start) touch /run/up; ({daemon}) & ;; status) [ -e /run/up ] || exit 3;;");
+    script("/run/init", &format!("case $1 in {actions} esac"));
+    script("/run/ask", "echo >>/run/asked; [ -e $1 ] || { echo not ready; exit 2; }");
+    let mut rig = Rig::new(Kind::Program(text("/run/init")));
+    rig.task.check = Some(CheckCommand(text("/run/ask\0/run/ready")));
+    rig
+}
+
+#[test]
+fn a_start_ends_when_the_check_of_its_daemon_has_passed() {
+    isolated(|| {
+        let rig = checked();
+        let start = rig.begin(Start);
+        wait_until("the check is repeated", || std::fs::read("/run/asked").is_ok_and(|lines| lines.len() > 1));
+        assert_eq!(start.poll(), None);
+        sh("touch /run/go");
+        start.expect(Done);
+        rig.expect(Check, Done);
+        sh("rm /run/ready");
+        assert_eq!(rig.expect(Check, Failed(CheckFailed(2))), "not ready");
+        sh("rm /run/ask");
+        rig.expect(Check, Warning(CheckMissing));
+        sh("rm /run/up");
+        rig.expect(Check, Failed(NotRunning));
+    });
+}
+
+#[test]
+fn a_start_fails_if_its_daemon_ends_or_never_passes_its_check() {
+    isolated(|| {
+        let mut rig = checked();
+        let start = rig.begin(Start);
+        wait_until("the check has run", || exists("/run/asked"));
+        sh("rm /run/up");
+        start.expect(Failed(NotRunning));
+        rig.limit_ms = 1_000;
+        rig.expect_after(900, Start, Failed(CheckFailed(2)));
     });
 }

@@ -183,7 +183,9 @@ impl Instance {
         let before = self.warnings.first();
         let mut is_repeated = false;
         match outcome {
-            Outcome::Failed(fault @ Fault::TimedOut) => is_repeated = self.repeat(warning(fault), begun_ms, cx),
+            Outcome::Failed(fault @ (Fault::TimedOut | Fault::CheckFailed(_))) => {
+                is_repeated = self.repeat(warning(fault), begun_ms, cx);
+            }
             Outcome::Warning(fault) => self.warnings.answered(resource.into(), Some(warning(fault))),
             _ => self.warnings.answered(resource.into(), None),
         }

@@ -545,3 +545,13 @@ pub(super) fn s11_frozen_mount_is_only_told() {
     wait(&mut world, 5 * S);
     assert_eq!((times(&world, Start, DAEMON).len(), times(&world, Start, MOUNT).len()), (2, 1));
 }
+
+/// S11: a `check` that fails at once has as much time as one that hangs.
+pub(super) fn s11_failing_check_program_has_three_time_limits() {
+    let mut world = running(&[web(&[2, 3])]);
+    world.add_defect(Defect::CheckSays(Fault::CheckFailed(1)), set(&[2]), DAEMON, 30 * S);
+    stays(&mut world, 20 * S);
+    assert_eq!(warning(&world, 2), Some(Fault::CheckFailed(1)));
+    wait(&mut world, 10 * S);
+    assert_eq!((times(&world, Start, DAEMON).len(), times(&world, Start, MOUNT).len()), (2, 1));
+}

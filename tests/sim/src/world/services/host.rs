@@ -275,7 +275,9 @@ impl World {
     fn must_be_repeated(&mut self, node: usize, job: &Job, outcome: Outcome) -> bool {
         let machine = &mut self.machines[node];
         let host = &mut machine.host;
-        if job.operation != Operation::Check || outcome != Outcome::Failed(Fault::TimedOut) {
+        if job.operation != Operation::Check
+            || !matches!(outcome, Outcome::Failed(Fault::TimedOut | Fault::CheckFailed(_)))
+        {
             if !matches!(outcome, Outcome::Failed(_)) {
                 host.unanswered_ms.remove(&job.resource);
             }
@@ -326,6 +328,7 @@ impl World {
             }
             Check if has(Defect::CheckSays(Fault::Upgrading)) => Fault::Upgrading,
             Check if has(Defect::CheckSays(Fault::Upgraded)) => Fault::Upgraded,
+            Check if has(Defect::CheckSays(Fault::CheckFailed(1))) => Fault::CheckFailed(1),
             Probe | Start | Check if endpoint && has(Defect::NoLink) => Fault::NoLink,
             Stop if is_dead && dead_stop == DeadStop::Reports => return Some(Outcome::DoneAfterIoError),
             Stop if is_dead && dead_stop == DeadStop::Succeeds => return Some(Outcome::Done),

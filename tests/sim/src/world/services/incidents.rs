@@ -135,6 +135,9 @@ impl World {
                 self.add_defect(Defect::Warns(Operation::Check), nodes, resource, length);
                 self.add_defect(Defect::Hangs(Operation::Check), nodes, daemon, length);
             }
+            Incident::Defect(Defect::Fails(Operation::Check)) if resource == daemon && length % 2 == 0 => {
+                self.add_defect(Defect::CheckSays(Fault::CheckFailed(1)), nodes, daemon, length);
+            }
             Incident::Defect(defect) => self.add_defect(defect, nodes, resource, length),
             Incident::Death => self.end_resource(resource),
             Incident::Wedge => {

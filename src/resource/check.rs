@@ -1,0 +1,38 @@
+//! The `check` of a daemon's resource: a program that asks the daemon whether it works (rule S11).
+
+use super::context::{Context, Resource, WAIT_PERCENT};
+use crate::base::service::{Fault, Outcome};
+
+/// Time between two attempts during a start.
+const EVERY_MS: u64 = 500;
+
+/// Runs the program, if there is one. One that cannot be run proves nothing about the daemon, and is only told.
+pub fn run(cx: &Context<'_>) -> Result<Outcome, Fault> {
+    let Some(check) = &cx.task.check else { return Ok(Outcome::Done) };
+    let argv: Vec<&str> = check.0.split('\0').collect();
+    match cx.run(cx.command(argv[0], &argv[1..])) {
+        Ok(_) => Ok(Outcome::Done),
+        // These are the shell's codes for a command that it cannot run.
+        Err(Fault::Exit(code)) if !matches!(code, 126 | 127) => Err(Fault::CheckFailed(code)),
+        Err(_) => Ok(Outcome::Warning(Fault::CheckMissing)),
+    }
+}
+
+/// Waits until the daemon that has just been started passes. Fails at once if it ends.
+pub fn await_pass(resource: &dyn Resource, cx: &Context<'_>) -> Result<(), Fault> {
+    if cx.task.check.is_none() {
+        return Ok(());
+    }
+    cx.set_output_aside();
+    while let Err(fault) = run(cx) {
+        let next_ms = cx.elapsed_ms() + EVERY_MS;
+        while cx.elapsed_ms() < next_ms {
+            if !cx.may_retry_until(WAIT_PERCENT) {
+                return Err(fault);
+            }
+        }
+        // An upgrade excuses no start.
+        resource.check(cx).map_err(|fault| if fault.is_of_upgrade() { Fault::NotRunning } else { fault })?;
+    }
+    Ok(())
+}
