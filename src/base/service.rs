@@ -216,6 +216,10 @@ pub enum Fault {
     CheckFailed(u8),
     /// Only for a warning: the resource's `check` program cannot be run.
     CheckMissing,
+    /// Only for a warning: the device is smaller on this node than what is stored on it.
+    TooSmall,
+    /// Only for a warning: the file system has no journal, so its start would be refused after a crash.
+    NoJournal,
 }
 
 impl Fault {

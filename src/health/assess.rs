@@ -4,7 +4,7 @@ use super::facts::Facts;
 use super::kinds::{Reason, Trouble};
 use crate::base::NodeSet;
 use crate::base::directives::Flags;
-use crate::base::service::{Failure, Obstacle, State};
+use crate::base::service::{Failure, Fault, Obstacle, State};
 use crate::cluster::status::service::{Condition, ServiceStatus};
 use crate::cluster::status::{DiskRole, NodeStatus, Stage, Waiting};
 use crate::disk::NodeFlags;
@@ -153,12 +153,17 @@ fn standbys(service: &ServiceStatus<'_>, emit: Emit<'_>) {
     if service.condition() != Condition::Running {
         return;
     }
-    let grace_of = |node| match service.obstacle(node)? {
+    let grace_of = |node| match service.obstacle(node) {
+        None => match service.report(node).warning?.fault {
+            // The probe is repeated, and will be an obstacle if it has no answer either.
+            Fault::TimedOut => Some(PLANNED_MS),
+            _ => Some(BRIEF_MS),
+        },
         // The configuration wants it so, or the node has a reason of its own.
-        Obstacle::NotListed | Obstacle::Apart(_) | Obstacle::NotMember => None,
-        Obstacle::NoDisk(_) => Some(BRIEF_MS),
-        Obstacle::Failed(Failure { fault, .. }) if !fault.is_of_upgrade() => Some(BRIEF_MS),
-        _ => Some(PLANNED_MS),
+        Some(Obstacle::NotListed | Obstacle::Apart(_) | Obstacle::NotMember) => None,
+        Some(Obstacle::NoDisk(_)) => Some(BRIEF_MS),
+        Some(Obstacle::Failed(Failure { fault, .. })) if !fault.is_of_upgrade() => Some(BRIEF_MS),
+        Some(_) => Some(PLANNED_MS),
     };
     let standbys = service.nodes_with(|_| true).without(service.holders());
     for grace_ms in [BRIEF_MS, PLANNED_MS] {

@@ -1,6 +1,7 @@
 //! The `check` of a daemon's resource: a program that asks the daemon whether it works (rule S11).
 
 use super::context::{Context, Resource, WAIT_PERCENT};
+use super::program;
 use crate::base::service::{Fault, Outcome};
 
 /// Time between two attempts during a start.
@@ -16,6 +17,15 @@ pub fn run(cx: &Context<'_>) -> Result<Outcome, Fault> {
         Err(Fault::Exit(code)) if !matches!(code, 126 | 127) => Err(Fault::CheckFailed(code)),
         Err(_) => Ok(Outcome::Warning(Fault::CheckMissing)),
     }
+}
+
+/// Rule S12: fails if this node lacks the program.
+pub fn foresee(cx: &Context<'_>) -> Result<(), Fault> {
+    let Some(path) = cx.task.check.as_ref().and_then(|check| check.0.split('\0').next()) else { return Ok(()) };
+    if program::is_missing(path, cx.task.dependent) {
+        return Err(cx.fault(Fault::CheckMissing, format_args!("{path} is missing or not executable")));
+    }
+    Ok(())
 }
 
 /// Waits until the daemon that has just been started passes. Fails at once if it ends.

@@ -35,6 +35,10 @@ const _: () = assert!((NOTES_MAX + OUTPUT_LINES_MAX) * (RESOURCE_LINE_BYTES_MAX 
 /// The operations of a kind of resource. `Operation` says what each must do.
 pub trait Resource {
     fn probe(&self, cx: &Context<'_>) -> Result<Outcome, Fault>;
+    /// Rule S12: after a probe that has passed, looks for a reason why a start would fail. A guess is good enough.
+    fn foresee(&self, _: &Context<'_>) -> Result<(), Fault> {
+        Ok(())
+    }
     fn start(&self, cx: &Context<'_>) -> Result<(), Fault>;
     fn check(&self, cx: &Context<'_>) -> Result<(), Fault>;
     /// Rule S11: after a check has passed and was reported, tries a write. This may hang for any length of time.
@@ -188,7 +192,7 @@ impl<'a> Context<'a> {
         let memory = match (self.task.operation, outcome) {
             (_, Outcome::Failed(_)) => before,
             // A script that has kept its daemon in the cgroup will do so in a later start, even in one that fails.
-            (Operation::Probe, Outcome::Done) | (Operation::Stop, _) => {
+            (Operation::Probe, Outcome::Done | Outcome::Warning(_)) | (Operation::Stop, _) => {
                 Memory { contained_ms: before.contained_ms, ..Memory::default() }
             }
             _ => Memory { active: true, ..before },

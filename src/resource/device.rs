@@ -112,6 +112,21 @@ pub fn require_fenced(path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
     Err(cx.fault(Fault::NotFenced, format_args!("{} is not entirely on [[data]] disks", path.display())))
 }
 
+/// Fails if a device is smaller than what it holds, as on a node that has not noticed that a disk has grown.
+pub fn require_size(name: &str, size_bytes: u64, needed_bytes: u64, cx: &Context<'_>) -> Result<(), Fault> {
+    if size_bytes < needed_bytes {
+        let why = format_args!("{name} has {size_bytes} bytes on this node, and its contents need {needed_bytes}");
+        return Err(cx.fault(Fault::TooSmall, why));
+    }
+    Ok(())
+}
+
+/// True if the kernel takes the device for write-protected.
+pub fn is_read_only(path: &Path) -> bool {
+    let flag = fs::metadata(path).and_then(|file| fs::read_to_string(in_sysfs(file.rdev()).join("ro")));
+    flag.is_ok_and(|flag| flag.trim() == "1")
+}
+
 /// True if the device is known to share nothing with the `[[data]]` disks. No start has accepted it, and a stop must
 /// leave it alone: a mistake in the configuration may name the system's own disk.
 pub fn is_foreign(path: &Path, cx: &Context<'_>) -> bool {

@@ -9,6 +9,7 @@ use std::path::Path;
 use crate::drv::sys;
 
 const SUPERBLOCK_AT: u64 = 1024;
+const BLOCKS_LOW_AT: usize = 0x4;
 const LOG_BLOCK_SIZE_AT: usize = 0x18;
 const MAGIC_AT: usize = 0x38;
 const MAGIC: u16 = 0xef53;
@@ -19,9 +20,11 @@ const FEATURE_COMPAT_AT: usize = 0x5c;
 const COMPAT_HAS_JOURNAL: u32 = 0x4;
 const FEATURE_INCOMPAT_AT: usize = 0x60;
 const INCOMPAT_RECOVER: u32 = 0x4;
+const INCOMPAT_64BIT: u32 = 0x80;
 const INCOMPAT_MMP: u32 = 0x100;
 /// A copy of the journal inode's map of blocks.
 const JOURNAL_MAP_AT: usize = 0x10c;
+const BLOCKS_HIGH_AT: usize = 0x150;
 const MMP_BLOCK_AT: usize = 0x168;
 
 const EXTENT_MAGIC: u16 = 0xf30a;
@@ -70,7 +73,15 @@ impl Superblock {
         u32::from_le_bytes(field(&self.0, at))
     }
 
-    fn has_journal(&self) -> bool {
+    /// The size of the file system.
+    pub fn size_bytes(&self) -> Option<u64> {
+        let is_large = self.word(FEATURE_INCOMPAT_AT) & INCOMPAT_64BIT != 0;
+        let high = if is_large { self.word(BLOCKS_HIGH_AT) } else { 0 };
+        self.offset_of(u64::from(high) << 32 | u64::from(self.word(BLOCKS_LOW_AT)))
+    }
+
+    /// True if a mount after a crash has a journal to replay.
+    pub fn has_journal(&self) -> bool {
         self.word(FEATURE_COMPAT_AT) & COMPAT_HAS_JOURNAL != 0
     }
 

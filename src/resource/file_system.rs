@@ -3,12 +3,13 @@
 //! Nothing here or elsewhere runs an fsck. e2fsck empties a journal even if the writes of its replay have failed, as
 //! they do on a full thin pool, and no test write can show that they will succeed. The kernel keeps the journal then.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use super::context::Context;
+use super::ext4::{Superblock, field, read_block};
 use crate::base::service::Fault;
 use crate::drv::os::kmsg::Kmsg;
 use crate::drv::sys;
@@ -18,6 +19,12 @@ const MAGIC: [(&str, usize, &[u8]); 3] =
     [("xfs", 0, b"XFSB"), ("btrfs", 0x1_0040, b"_BHRfS_M"), ("ext4", 0x438, &[0x53, 0xef])];
 /// Covers all of these superblocks.
 const HEAD_BYTES: usize = 0x1_1000;
+/// In the superblock of xfs: the size of a block, and the number of blocks (fs/xfs/libxfs/xfs_format.h).
+const XFS_BLOCK_BYTES_AT: usize = 4;
+const XFS_BLOCKS_AT: usize = 8;
+/// The superblock of btrfs, and in it the size that it uses of this device (include/uapi/linux/btrfs_tree.h).
+const BTRFS_SUPERBLOCK_AT: u64 = 0x1_0000;
+const BTRFS_DEVICE_BYTES_AT: usize = 0xd1;
 /// The first lines of the kernel name the cause of a failed mount, and later ones its consequences.
 const KERNEL_LINES_MAX: usize = 4;
 
@@ -31,6 +38,34 @@ pub fn identify<'a>(device: &File, name: &str, configured: &'a str, cx: &Context
     let unknown =
         || cx.fault(Fault::Misconfigured, format_args!("no ext4, xfs or btrfs on {name}; format it, or set `type`"));
     if configured.is_empty() { found.ok_or_else(unknown) } else { Ok(configured) }
+}
+
+/// The size that the superblock of a file system of this type asks of its device.
+pub fn size_bytes(path: &Path, kind: &str) -> Option<u64> {
+    match kind {
+        "ext2" | "ext3" | "ext4" => Superblock::read(path)?.size_bytes(),
+        "xfs" => {
+            let block = read_block(path, 0)?;
+            let block_bytes = u32::from_be_bytes(field(&block, XFS_BLOCK_BYTES_AT));
+            u64::from_be_bytes(field(&block, XFS_BLOCKS_AT)).checked_mul(block_bytes.into())
+        }
+        "btrfs" => Some(u64::from_le_bytes(field(&read_block(path, BTRFS_SUPERBLOCK_AT)?, BTRFS_DEVICE_BYTES_AT))),
+        _ => None,
+    }
+}
+
+/// Fails if the kernel has no driver for this type, and could load none, as after its package was removed.
+pub fn require_driver(kind: &str, cx: &Context<'_>) -> Result<(), Fault> {
+    let Ok(loaded) = fs::read_to_string("/proc/filesystems") else { return Ok(()) };
+    if loaded.split_ascii_whitespace().any(|name| name == kind) {
+        return Ok(());
+    }
+    match cx.query(cx.command("modprobe", &["--dry-run", "--quiet", &format!("fs-{kind}")])) {
+        Err(Fault::Exit(_) | Fault::NotInstalled) => {
+            Err(cx.fault(Fault::NotInstalled, format_args!("the kernel has no driver for {kind}")))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Notes what the kernel has logged about a mount of this device since `log` was opened, and with `kind` what

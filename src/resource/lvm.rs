@@ -78,6 +78,21 @@ impl Resource for Group<'_> {
         }
     }
 
+    fn foresee(&self, cx: &Context<'_>) -> Result<(), Fault> {
+        let columns = "--options=pv_name,pv_size,dev_size";
+        let args =
+            ["vgs", "--foreign", "--readonly", "--noheadings", "--units=b", "--nosuffix", "--separator=|", columns];
+        let table = self.lvm(&args, &cx.task.node, cx).unwrap_or_default();
+        for line in table.lines() {
+            let fields: Vec<&str> = line.split('|').map(str::trim).collect();
+            let [volume, needed, size] = fields[..] else { continue };
+            if let (Ok(needed_bytes), Ok(size_bytes)) = (needed.parse(), size.parse()) {
+                device::require_size(volume, size_bytes, needed_bytes, cx)?;
+            }
+        }
+        Ok(())
+    }
+
     fn start(&self, cx: &Context<'_>) -> Result<(), Fault> {
         let (metadata, me) = (self.inspect(cx)?, cx.task.node.as_str());
         if metadata.system_id != me {

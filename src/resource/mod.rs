@@ -73,6 +73,10 @@ fn operate(resource: &dyn Resource, cx: &Context<'_>) {
             Ok(Outcome::Found) if cx.task.exclusive && !mount::is_other_mount(&cx.task.kind) => {
                 Ok(Outcome::FoundExclusive)
             }
+            Ok(Outcome::Done) => match resource.foresee(cx).and_then(|()| check::foresee(cx)) {
+                Ok(()) => Ok(Outcome::Done),
+                Err(fault) => Ok(Outcome::Warning(fault)),
+            },
             result => result,
         },
         Operation::Start => resource.start(cx).and_then(|()| check::await_pass(resource, cx)).map(|()| Outcome::Done),

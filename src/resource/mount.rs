@@ -1,7 +1,7 @@
 //! A file system that one node mounts at a time.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Seek, SeekFrom};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -126,13 +126,43 @@ impl Mount<'_> {
     }
 
     fn create_directory(&self, cx: &Context<'_>) -> Result<OwnedFd, Fault> {
-        mount_point::create(Path::new(self.directory)).map_err(|errno| match errno {
+        mount_point::create(Path::new(self.directory)).map_err(|errno| self.no_directory(errno, cx))
+    }
+
+    fn no_directory(&self, errno: Errno, cx: &Context<'_>) -> Fault {
+        match errno {
             Errno::LOOP => {
                 let why = format_args!("{} has a symbolic link that not only root can change", self.directory);
                 cx.fault(Fault::Misconfigured, why)
             }
+            Errno::NOTDIR => cx.fault(Fault::Misconfigured, format_args!("a file is in the way of {}", self.directory)),
             _ => cx.cannot("create", self.directory, errno.into()),
-        })
+        }
+    }
+
+    fn is_writable(&self) -> bool {
+        !self.options.split(',').any(|option| option == "ro")
+    }
+
+    /// Rule S12: what the device and its superblock say against a mount.
+    fn foresee_on(&self, path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
+        let Ok(mut file) = File::open(path) else { return Ok(()) };
+        let kind = file_system::identify(&file, self.device, self.file_system, cx)?;
+        file_system::require_driver(kind, cx)?;
+        if let (Ok(size_bytes), Some(needed_bytes)) = (file.seek(SeekFrom::End(0)), file_system::size_bytes(path, kind))
+        {
+            device::require_size(self.device, size_bytes, needed_bytes, cx)?;
+        }
+        if !self.is_writable() {
+            return Ok(());
+        }
+        if device::is_read_only(path) {
+            return Err(cx.cannot("write to", self.device, Errno::ROFS.into()));
+        }
+        if kind.starts_with("ext") && Superblock::read(path).is_some_and(|superblock| !superblock.has_journal()) {
+            return Err(Fault::NoJournal);
+        }
+        Ok(())
     }
 
     fn require_place(&self, path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
@@ -242,7 +272,7 @@ impl Mount<'_> {
 
     /// One of the device's mounts, as `io_errors` needs it.
     fn errors<'b>(&self, mounted: &'b Mounted, root: &'b OwnedFd, cx: &Context<'_>) -> io_errors::ErrorSources<'b> {
-        let went_read_only = mounted.read_only && !self.options.split(',').any(|option| option == "ro");
+        let went_read_only = mounted.read_only && self.is_writable();
         let device = device::held(cx).unwrap_or_else(|| mounted.source.clone());
         io_errors::ErrorSources { root, directory: &mounted.directory, device, went_read_only }
     }
@@ -346,6 +376,20 @@ impl Resource for Mount<'_> {
                 Err(Fault::Busy) if is_mounted_out_of_sight(&path) => found(&path),
                 result => result.map(|_| Outcome::Done),
             },
+        }
+    }
+
+    fn foresee(&self, cx: &Context<'_>) -> Result<(), Fault> {
+        let directory = Path::new(self.directory);
+        // What lies there now will be covered.
+        let is_in_earlier = cx.task.mounts.iter().any(|[_, outer]| directory.starts_with(mount_point::resolve(outer)));
+        if !is_in_earlier {
+            mount_point::could_create(directory).map_err(|errno| self.no_directory(errno, cx))?;
+        }
+        match self.path(cx) {
+            Some(path) => self.foresee_on(&path, cx),
+            None if self.file_system.is_empty() => Ok(()),
+            None => file_system::require_driver(self.file_system, cx),
         }
     }
 

@@ -69,6 +69,15 @@ pub fn create(path: &Path) -> Result<OwnedFd, Errno> {
     }
 }
 
+/// Fails if something that is there would keep `create` from opening a directory. Changes nothing.
+pub fn could_create(path: &Path) -> Result<(), Errno> {
+    match open(path) {
+        Ok(_) if !path.is_dir() => Err(Errno::NOTDIR),
+        Err(errno @ (Errno::LOOP | Errno::NOTDIR)) => Err(errno),
+        _ => Ok(()),
+    }
+}
+
 /// A path that leads to the open file, whatever happens to its name.
 pub fn path_of(file: &OwnedFd) -> String {
     format!("/proc/self/fd/{}", file.as_raw_fd())

@@ -36,9 +36,15 @@ impl Script for Program<'_> {
     }
 
     fn is_missing(&self) -> bool {
-        let path = Path::new(self.0.split('\0').next().unwrap_or_default());
-        // A link has all permissions, and may lead to a file system that only the owner has mounted.
-        let may_run = path.symlink_metadata().is_ok_and(|file| file.permissions().mode() & 0o111 != 0);
-        !may_run && OWN_DIRECTORIES.iter().any(|own| path.parent() == Some(Path::new(own)))
+        is_missing(self.0.split('\0').next().unwrap_or_default(), true)
     }
+}
+
+/// True if this program does not exist, and no earlier resource will provide it. See `Task::dependent`.
+pub fn is_missing(path: &str, dependent: bool) -> bool {
+    let path = Path::new(path);
+    // A link has all permissions, and may lead to a file system that only the owner has mounted.
+    let may_run = path.symlink_metadata().is_ok_and(|file| file.permissions().mode() & 0o111 != 0);
+    let is_own = OWN_DIRECTORIES.iter().any(|own| path.parent() == Some(Path::new(own)));
+    !may_run && (is_own || !dependent)
 }

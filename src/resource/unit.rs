@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use super::cgroup::Cgroup;
 use super::context::{Context, Resource};
-use super::packages;
+use super::{packages, program};
 use crate::base::service::{Fault, Operation, Outcome};
 use crate::config::service::Kind;
 
@@ -88,6 +88,12 @@ impl Properties {
     /// True if the unit is not at rest, or has left processes behind.
     fn is_running(&self, cx: &Context<'_>) -> Result<bool, Fault> {
         Ok(!self.is_inactive() || self.cgroup(cx)?.map_or(Ok(false), |cgroup| cgroup.is_populated(cx))?)
+    }
+
+    /// The programs of the listed commands whose failure fails the unit.
+    fn vital_programs(&self) -> impl Iterator<Item = &str> {
+        let vital = self.0.lines().filter(|line| line.contains("; ignore_errors=no ;"));
+        vital.filter_map(|line| Some(line.split_once("={ path=")?.1.split_once(" ;")?.0))
     }
 
     /// The units with `PartOf=` this one. systemctl quotes a name that has a backslash.
@@ -227,6 +233,21 @@ impl Resource for Unit<'_> {
             "loaded" => Ok(Outcome::Done),
             "not-found" => Err(Fault::NotInstalled),
             state => Err(cx.fault(Fault::Misconfigured, format_args!("systemd cannot load {}: {state}", self.0))),
+        }
+    }
+
+    fn foresee(&self, cx: &Context<'_>) -> Result<(), Fault> {
+        let Ok(shown) = self.systemctl("show", "--property=ExecStartPre,ExecStart,RootDirectory,RootImage", cx) else {
+            return Ok(());
+        };
+        let unit = Properties(shown);
+        if !unit.get("RootDirectory").is_empty() || !unit.get("RootImage").is_empty() {
+            return Ok(());
+        }
+        // Another unit may mount or make a program that is not in the system's own directories.
+        match unit.vital_programs().find(|path| program::is_missing(path, true)) {
+            Some(path) => Err(cx.fault(Fault::NotInstalled, format_args!("{} needs the program {path}", self.0))),
+            None => Ok(()),
         }
     }
 

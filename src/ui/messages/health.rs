@@ -93,6 +93,9 @@ fn service_clause(row: &Row<'_>, reason: Reason, f: &mut Formatter<'_>) -> fmt::
         }
         Trouble::FileSystemErrors => write!(f, "a file system of service {name} is marked as having errors"),
         Trouble::Frozen => write!(f, "service {name} is frozen"),
+        Trouble::Standby if reason.nodes().iter().all(|node| row.obstacle(node).is_none()) => {
+            write!(f, "service {name} may fail to start on {nodes}")
+        }
         Trouble::Standby => write!(f, "service {name} cannot fail over to {nodes}"),
         Trouble::StrayCopy => write!(f, "service {name} has a stray copy on {nodes}"),
         Trouble::Stranded => {

@@ -121,7 +121,8 @@ pub fn warning(snapshot: &Snapshot<'_>, id: ServiceId, warning: Failure) -> impl
             (_, Fault::CheckFailed(code)) => {
                 write!(f, " has not passed its `check` (exit code {code}), which is repeated")
             }
-            (Operation::Probe, _) => f.write_str(" has not answered its probe, which is repeated"),
+            (Operation::Probe, Fault::TimedOut) => f.write_str(" has not answered its probe, which is repeated"),
+            (Operation::Probe, fault) => write!(f, " may fail to start ({})", Plain(fault)),
             _ => f.write_str(" has not answered its check, which is repeated"),
         }
     })
@@ -135,6 +136,8 @@ impl Display for Plain<Fault> {
             Fault::Exit(code) => return write!(f, "exit code {code}"),
             Fault::CheckFailed(code) => return write!(f, "exit code {code} of its `check`"),
             Fault::CheckMissing => "its `check` cannot be run",
+            Fault::TooSmall => "the device is too small",
+            Fault::NoJournal => "no journal",
             Fault::WriteHangs => "a test write hangs",
             Fault::Errno(errno) | Fault::WriteFailed(errno) => return Plain(Errno(errno.into())).fmt(f),
             Fault::NotRunning | Fault::Inactive => "not active",
@@ -176,6 +179,8 @@ pub fn remedy(snapshot: &Snapshot<'_>, id: ServiceId, failure: Failure) -> &'sta
         (Fault::Io, _) => "see `dmesg` there, and check the disk, its paths, and the free space of a thin pool",
         (Fault::CheckFailed(_), _) => "`events` there has the output of that program",
         (Fault::CheckMissing, _) => "install that program there, or correct its path",
+        (Fault::TooSmall, _) => "if the disk has grown, rescan it there; do not run fsck",
+        (Fault::NoJournal, _) => "it needs an fsck after each crash, until you add one with `tune2fs -j`",
         (Fault::WriteHangs, _) => "unless a backup has frozen it, check its disk",
         (Fault::WriteFailed(_), _) => "check its free space, that of a thin pool, and `dmesg` there",
         (Fault::NotMounted, _) => "mount it there",

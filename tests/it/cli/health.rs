@@ -15,7 +15,7 @@ use quorate::health::Onsets;
 use quorate::ui::health::{Verdict, facts};
 use quorate::ui::{AgentInfo, Snapshot, answer};
 
-use super::service_texts::{CRASHED, Edit, MISSING, REFUSED, UNANSWERED, World};
+use super::service_texts::{CRASHED, Edit, MISSING, REFUSED, TOO_SMALL, UNANSWERED, World};
 use crate::support::lab::{Lab, tolerate_stalls};
 use crate::support::process::{wait_for, wait_until};
 use crate::support::scene::{add_foreign_key, node, set};
@@ -98,6 +98,7 @@ const STATES: &[(Edit, u64, &str)] = &[
         600,
         "degraded: service web cannot fail over to my-vm2",
     ),
+    (|w| w.and(|w| w.report(2).warning = Some(TOO_SMALL)), 5, "degraded: service web may fail to start on my-vm2"),
     (|w| w.agreed(Verb::Drain, Some(2)), 600, "degraded: service web cannot fail over to my-vm2"),
     (
         |w| w.and(|w| w.report(1).error_mark = Some(0)),

@@ -46,6 +46,7 @@ const BUSY: Failure = Failure { resource: 0, operation: Operation::Stop, fault: 
 pub const REFUSED: Failure = Failure { resource: 0, operation: Operation::Start, fault: Fault::MountRefused };
 pub const CRASHED: Failure = Failure { resource: 1, operation: Operation::Check, fault: Fault::NotRunning };
 pub const UNANSWERED: Failure = Failure { fault: Fault::TimedOut, ..CRASHED };
+pub const TOO_SMALL: Failure = Failure { resource: 1, operation: Operation::Probe, fault: Fault::TooSmall };
 pub const MISSING: Failure = Failure { resource: 1, operation: Operation::Probe, fault: Fault::NotInstalled };
 
 fn request(verb: Verb, to: Option<u8>) -> ServiceRequest {
@@ -190,6 +191,7 @@ fn every_situation_is_explained() {
         ("failed everywhere", |w| w.unable(1, REFUSED).unable(2, REFUSED).unable(3, MISSING), &["clustat -s web"]),
         ("marked as having errors", |w| w.and(|w| w.report(1).error_mark = Some(0)), &[]),
         ("a check is repeated", |w| w.and(|w| w.report(1).warning = Some(UNANSWERED)), &[]),
+        ("a standby may fail to start it", |w| w.and(|w| w.report(2).warning = Some(TOO_SMALL)), &[]),
         ("a member still probes", |w| w.is(1, State::Stopped).is(4, State::Unknown), &[]),
         ("moved", |w| w.agreed(Verb::Move, Some(1)), &[]),
         ("stopped", |w| w.is(1, State::Stopped).agreed(Verb::Stop, None), &[]),

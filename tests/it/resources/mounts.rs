@@ -8,10 +8,11 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
 
 use quorate::base::service::Fault::{
-    Busy, Errno, Exit, Misconfigured, MountRefused, MountUnderWay, NoDevice, NotFenced, NotMounted, NotRunning, Unclean,
+    Busy, Errno, Exit, Misconfigured, MountRefused, MountUnderWay, NoDevice, NoJournal, NotFenced, NotInstalled,
+    NotMounted, NotRunning, TooSmall, Unclean,
 };
 use quorate::base::service::Operation::{Check, Probe, Start, Stop};
-use quorate::base::service::Outcome::{Done, DoneWithErrorMark, Failed, Found, FoundExclusive};
+use quorate::base::service::Outcome::{Done, DoneWithErrorMark, Failed, Found, FoundExclusive, Warning};
 use quorate::config::service::{Kind, Required};
 
 use super::rig::{Background, Rig, exists, isolated, read, script, sh, text};
@@ -233,6 +234,46 @@ fn an_ext4_that_is_marked_as_having_errors_is_mounted_without_an_fsck() {
     });
 }
 
+#[test]
+fn a_probe_warns_of_a_device_that_is_smaller_than_its_file_system() {
+    isolated(|| {
+        for kind in ["ext4", "xfs", "btrfs"] {
+            sh(&format!("rm -f /run/image; truncate -s 320M /run/image; mkfs.{kind} -q /run/image"));
+            let disk = Disk::new("/run/image");
+            let rig = mount_of(&disk, "");
+            rig.expect(Probe, Done);
+            sh("truncate -s 319M /run/image; losetup --set-capacity /run/disk");
+            let lines = rig.expect(Probe, Warning(TooSmall));
+            assert_eq!(lines, "/run/disk has 334495744 bytes on this node, and its contents need 335544320", "{kind}");
+        }
+    });
+}
+
+#[test]
+fn a_probe_warns_of_what_else_would_fail_a_mount() {
+    isolated(|| {
+        let (mut rig, disk) = formatted("");
+        sh("touch /run/www");
+        rig.expect(Probe, Warning(Misconfigured));
+        sh("rm /run/www; ln -s /srv /run/www; chown --no-dereference 1 /run/www");
+        rig.expect(Probe, Warning(Misconfigured));
+        sh("rm /run/www");
+        rig.expect(Probe, Done);
+
+        let read_only = sh("losetup --find --show --read-only /run/image");
+        let protected = Disk { _open: File::open(&read_only).unwrap(), path: read_only };
+        mount_of(&protected, "").expect(Probe, Warning(Errno(libc::EROFS as u8)));
+
+        sh(&format!("ln -sfn {} /run/disk", disk.path));
+        let Kind::Mount { file_system, .. } = &mut rig.task.kind else { unreachable!() };
+        *file_system = text("rare");
+        for (code, want) in [(1, Warning(NotInstalled)), (0, Done)] {
+            script("/usr/local/sbin/modprobe", &format!("[ $3 = fs-rare ] && exit {code}"));
+            rig.expect(Probe, want);
+        }
+    });
+}
+
 /// The three file systems have a map of blocks, one level of extents, and two levels.
 #[test]
 fn a_journal_that_the_mount_would_erase_is_kept() {
@@ -269,14 +310,16 @@ fn a_journal_that_cannot_be_read_is_not_taken_for_empty() {
 fn after_a_crash_only_a_file_system_with_a_journal_is_mounted() {
     isolated(|| {
         let (rig, _disk) = formatted("");
-        for (feature, want) in [("has_journal", Done), ("^has_journal", Failed(Unclean))] {
+        for (feature, probed, want) in
+            [("has_journal", Done, Done), ("^has_journal", Warning(NoJournal), Failed(Unclean))]
+        {
             sh(&format!("mkfs.ext4 -qF -O {feature} /run/image"));
             rig.expect(Start, Done);
             sh("sync --file-system /run/www; cp /run/image /run/crashed");
             rig.expect(Stop, Done);
             sh("dd if=/run/crashed of=/run/image conv=notrunc");
             // While its owner has it mounted, it looks the same to a standby.
-            rig.expect(Probe, Done);
+            rig.expect(Probe, probed);
             rig.expect(Start, want);
             rig.expect(Stop, Done);
         }
@@ -459,6 +502,7 @@ fn a_volume_group_is_taken_over_before_it_is_activated() {
     isolated(|| {
         let (_, disk) = formatted("");
         let lvm = r#"case "$*" in
+            vgs*dev_size*) echo "  /run/disk|4096|$(cat /run/size || echo 4096)"; exit;;
             vgs*) echo '  my-vg|my-vm2|1|/run/disk'; exit;;
             *'--activate y'*) mkdir -p /sys/block/x/dm; cd /sys/block/x/dm; echo my--vg-www >name; echo LVM-1 >uuid;;
             esac; echo "$*" >>/run/calls"#;
@@ -468,6 +512,9 @@ fn a_volume_group_is_taken_over_before_it_is_activated() {
         rig.expect(Start, Failed(NotFenced));
         sh("mount -t tmpfs none /sys/block; mount --bind /sys/block /sys/class/block");
         rig.task.data.push(text(&disk.path)).unwrap();
+        sh("echo 2048 >/run/size");
+        rig.expect(Probe, Warning(TooSmall));
+        sh("echo 8192 >/run/size");
         for (operation, want) in [(Probe, Done), (Stop, Done), (Start, Done), (Check, Done), (Probe, Found)] {
             rig.expect(operation, want);
         }

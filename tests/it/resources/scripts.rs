@@ -201,6 +201,7 @@ fn a_start_ends_when_the_check_of_its_daemon_has_passed() {
         rig.expect(Check, Warning(CheckMissing));
         sh("rm /run/up");
         rig.expect(Check, Failed(NotRunning));
+        rig.expect(Probe, Warning(CheckMissing));
     });
 }
 

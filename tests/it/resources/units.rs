@@ -3,7 +3,7 @@
 use quorate::agent::services::Resources;
 use quorate::base::service::Fault::{Busy, Errno, Exit, Inactive, Misconfigured, NotInstalled, NotRunning, Upgrading};
 use quorate::base::service::Operation::{Check, Probe, Start, Stop};
-use quorate::base::service::Outcome::{Done, Failed, Found};
+use quorate::base::service::Outcome::{Done, Failed, Found, Warning};
 use quorate::cluster::services::Supervised;
 use quorate::cluster::services::spec::ServiceSpec;
 use quorate::config::Cluster;
@@ -47,6 +47,23 @@ fn process_of(unit: &str, ignored: &str) -> Background {
 fn has_ended(process: &Background) -> bool {
     // It leaves its cgroup a moment before it becomes a zombie, but has lost its memory by then.
     read(&format!("/proc/{}/cmdline", process.0.id())).is_empty()
+}
+
+#[test]
+fn a_probe_warns_of_a_missing_program_of_the_system() {
+    isolated(|| {
+        let rig = web();
+        for (path, ignores, want) in [
+            ("/usr/local/sbin/absent", "no", Warning(NotInstalled)),
+            ("/usr/local/sbin/absent", "yes", Done),
+            ("/usr/local/sbin/systemctl", "no", Done),
+            ("/srv/absent", "no", Done),
+        ] {
+            let line = format!("ExecStart={{ path={path} ; argv[]={path} -k ; ignore_errors={ignores} ; pid=0 }}");
+            sh(&format!("echo '{line}' >/run/web.service.more"));
+            rig.expect(Probe, want);
+        }
+    });
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Services that do no harm: the rules S3 to S11.
+//! Services that do no harm: the rules S3 to S12.
 
 use quorate::base::directives::{Flags, ServiceRequest, Verb};
 use quorate::base::service::Operation::{Check, Probe, Start, Stop};
@@ -554,4 +554,15 @@ pub(super) fn s11_failing_check_program_has_three_time_limits() {
     assert_eq!(warning(&world, 2), Some(Fault::CheckFailed(1)));
     wait(&mut world, 10 * S);
     assert_eq!((times(&world, Start, DAEMON).len(), times(&world, Start, MOUNT).len()), (2, 1));
+}
+
+/// S12: a standby tells that its start may fail, and takes over all the same.
+pub(super) fn s12_standby_with_a_warning_still_tries() {
+    let mut world = running(&[web(&[2, 3])]);
+    world.add_defect(Defect::Warns(Probe), set(&[3]), MOUNT, FOREVER);
+    stays(&mut world, 35 * S);
+    assert_eq!(warning(&world, 3), Some(Fault::TooSmall));
+    world.power_off(node(2));
+    arrives(&mut world, 3);
+    assert_eq!(warning(&world, 3), None);
 }

@@ -338,6 +338,7 @@ impl World {
             Start | Check if !endpoint && (disk.unmapped_until > self.now || path.errors == 1_000_000) => EIO,
             Start if !endpoint && !disk.target.lets_write(self.nexus_of(node, index)) => EIO,
             Check if !held.is_some_and(|held| held.works) || (endpoint && !self.has_lease(node)) => Fault::NotRunning,
+            Probe if has(Defect::Warns(Probe)) => return Some(Outcome::Warning(Fault::TooSmall)),
             Check if has(Defect::Warns(Check)) => return Some(Outcome::Warning(Fault::WriteHangs)),
             Check if is_mount(job.resource) && has(Defect::NeedsRepair) => return Some(Outcome::DoneWithErrorMark),
             _ => return Some(Outcome::Done),

@@ -138,6 +138,10 @@ impl World {
             Incident::Defect(Defect::Fails(Operation::Check)) if resource == daemon && length % 2 == 0 => {
                 self.add_defect(Defect::CheckSays(Fault::CheckFailed(1)), nodes, daemon, length);
             }
+            Incident::Defect(Defect::Fails(Operation::Start)) if length % 2 == 0 => {
+                self.add_defect(Defect::Warns(Operation::Probe), nodes, resource, length);
+                self.add_defect(Defect::Fails(Operation::Start), nodes, resource, length);
+            }
             Incident::Defect(defect) => self.add_defect(defect, nodes, resource, length),
             Incident::Death => self.end_resource(resource),
             Incident::Wedge => {
