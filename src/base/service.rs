@@ -220,6 +220,8 @@ pub enum Fault {
     TooSmall,
     /// Only for a warning: the file system has no journal, so its start would be refused after a crash.
     NoJournal,
+    /// The node cannot read its own root disk. This is the fault of no particular resource.
+    RootDisk,
 }
 
 impl Fault {

@@ -139,6 +139,8 @@ pub enum System {
     Booting,
     /// Yes.
     Up,
+    /// Hardly: its root disk fails. Services keep running until another node can take them (rule S13).
+    RootFails,
     /// Not any more: it shuts down, or the node leaves. All services are stopped, also frozen ones.
     ShuttingDown,
 }

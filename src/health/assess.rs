@@ -239,6 +239,7 @@ fn agent(facts: &Facts<'_>, emit: Emit<'_>) {
         (facts.status.staged().is_some(), Trouble::ChangePending.after(RETRIED_MS)),
         (host.has_mount_without_panic, Trouble::NoPanic.after(BRIEF_MS)),
         (host.in_kernel_domain, Trouble::Selinux.after(BRIEF_MS)),
+        (host.root_disk_is_in_trouble, Trouble::RootDisk.after(RETRIED_MS)),
         (host.has_example_key, Trouble::ExampleKey.after(0)),
         (host.runs_other_version, Trouble::RebootDue.after(PLANNED_MS)),
     ] {

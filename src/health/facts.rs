@@ -62,6 +62,8 @@ pub struct HostState {
     pub runs_other_version: bool,
     /// SELinux runs the agent in the domain `kernel_t`.
     pub in_kernel_domain: bool,
+    /// Reads from this node's root disk fail or hang.
+    pub root_disk_is_in_trouble: bool,
     /// The disks are files.
     pub is_emulated: bool,
     /// Nothing resets this machine if the agent hangs.

@@ -75,6 +75,7 @@ troubles! {
     HeartbeatPath, "heartbeat-path", Degraded, "one of two heartbeat networks fails";
     LargeFrames, "large-frames", Degraded, "the network drops large frames";
     Paths, "paths", Degraded, "a data disk has paths that are not in use";
+    RootDisk, "root-disk", Degraded, "this node's root disk fails or hangs";
     DiskChange, "disk-change", Degraded, "a change of the data disks is not finished";
     ChangePending, "change-pending", Degraded, "a new configuration has not become active";
     Locks, "locks", Degraded, "POSIX locks are near a limit";

@@ -44,6 +44,7 @@ pub fn facts<'a>(snapshot: &Snapshot<'a>) -> Facts<'a> {
         has_example_key: [Some(cluster.key), cluster.previous_key].contains(&Some(EXAMPLE_KEY)),
         runs_other_version: agent.installed.is_some_and(|installed| installed != Version::written(agent.version)),
         in_kernel_domain: agent.in_kernel_domain,
+        root_disk_is_in_trouble: agent.root_disk_is_in_trouble,
         is_emulated: agent.emulated,
         lacks_watchdog: !agent.has_watchdog,
         accepts_forgetful_targets: cluster.fencing.persist == Demand::Preferred,

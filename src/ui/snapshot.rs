@@ -97,6 +97,8 @@ pub struct AgentInfo<'a> {
     pub is_init: bool,
     /// SELinux runs the agent in the domain `kernel_t`.
     pub in_kernel_domain: bool,
+    /// Reads from this node's root disk fail or hang.
+    pub root_disk_is_in_trouble: bool,
     /// A watchdog resets this machine if the agent hangs or is killed.
     pub has_watchdog: bool,
 }

@@ -3,6 +3,7 @@
 pub(crate) mod early;
 pub mod memory;
 pub(super) mod readiness;
+pub(super) mod root_disk;
 pub(super) mod sleep;
 pub(super) mod system;
 pub(super) mod watchdog;

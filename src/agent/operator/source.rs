@@ -39,6 +39,7 @@ pub struct Source<'a> {
     pub leaving: Leaving,
     pub refused_config: Option<(ConfigStamp, Why)>,
     pub emulated: bool,
+    pub root_disk_is_in_trouble: bool,
     pub started_ms: u64,
     pub started_cpu_ms: u64,
 }
@@ -98,6 +99,7 @@ impl Source<'_> {
             hooks: notes.hooks,
             emulated: self.emulated,
             is_init: process::is_init(),
+            root_disk_is_in_trouble: self.root_disk_is_in_trouble,
             in_kernel_domain: process::is_in_kernel_domain(),
             has_watchdog: reset::has_watchdog(),
         };

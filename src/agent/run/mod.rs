@@ -20,6 +20,7 @@ use super::config::config_file::ConfigFile;
 use super::config::reconfigure::Configs;
 use super::dlm::lockspaces::{CannotStart, Lockspaces};
 use super::dlm::plocks::PlockThread;
+use super::host::root_disk::{self, RootDisk};
 use super::host::sleep::Sleeper;
 use super::host::system::Host;
 use super::host::{early, memory, watchdog};
@@ -110,6 +111,7 @@ pub struct Agent {
     host: Host,
     /// The state of the operating system last reported to the core.
     system: System,
+    root_disk: RootDisk,
     event_log: Box<EventLog>,
     operator: Operator,
     gossip: Box<Gossip>,
@@ -221,6 +223,7 @@ impl Agent {
             resources: Resources::new(&cluster, node, emulated),
             host: Host::new(emulated, early::is_daemon()),
             system: System::Booting,
+            root_disk: RootDisk::start(root_disk::PROGRAM)?,
             event_log: Box::new(EventLog::new()),
             operator: Operator::new(consoles, server, hooks, now_ms),
             gossip,
@@ -306,6 +309,7 @@ impl Agent {
         if self.pause_until_ms.take_if(|until_ms| *until_ms <= now_ms).is_some() {
             self.fit_watchdog(now_ms);
         }
+        self.root_disk.turn(now_ms);
         self.leave_further(now_ms);
         self.serve(now_ms);
         self.drive_resources();

@@ -97,6 +97,7 @@ impl Agent {
             leaving: self.leaving,
             refused_config: self.configs.refused(now_ms).map(|(config, why)| (config, because(why))),
             emulated: self.emulated,
+            root_disk_is_in_trouble: self.root_disk.is_in_trouble(now_ms),
             started_ms: self.started_ms,
             started_cpu_ms: self.started_cpu_ms,
         };

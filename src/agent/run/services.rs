@@ -27,6 +27,7 @@ impl Agent {
         let system = match system {
             _ if self.leaving != Leaving::No => System::ShuttingDown,
             System::Up if self.machine.unmarked.is_some() => System::Booting,
+            System::Up if self.root_disk.has_failed_for(self.cluster.timing.max_disk_stall_ms) => System::RootFails,
             // Services may have their files on a `[[mount]]`.
             System::Up if self.system != System::Up && !self.machine.workload.is_mounted() => System::Booting,
             system => system,

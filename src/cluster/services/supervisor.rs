@@ -8,7 +8,7 @@ use super::overview::Overview;
 use super::spec::ServiceSpec;
 use crate::base::directives::Flags;
 use crate::base::limits::SERVICES_MAX;
-use crate::base::service::{Obstacle, Order, Record, ServiceReport, State};
+use crate::base::service::{Failure, Fault, Obstacle, Operation, Order, Record, ServiceReport, State};
 use crate::base::{ResourceSet, ServiceId};
 use crate::cluster::event::System;
 use crate::cluster::trace::ServiceEvent;
@@ -188,7 +188,10 @@ pub(super) fn obstacle(instance: &Instance, system: System, cx: &Context<'_>) ->
     match (system, cx.lost_disk(&instance.spec)) {
         _ if !instance.gained.is_empty() => Some(Obstacle::OldConfig),
         (System::ShuttingDown, _) => Some(Obstacle::ShuttingDown),
-        (System::Up, Some(disk)) => Some(Obstacle::NoDisk(disk)),
+        (System::Up | System::RootFails, Some(disk)) => Some(Obstacle::NoDisk(disk)),
+        (System::RootFails, None) => {
+            Some(Obstacle::Failed(Failure { resource: 0, operation: Operation::Check, fault: Fault::RootDisk }))
+        }
         (System::Up, None) if cx.gate_open => None,
         (System::Up | System::Booting, _) => Some(Obstacle::Booting),
     }

@@ -96,6 +96,9 @@ fn special(kind: Option<&Kind>, fault: Fault) -> Option<(&'static str, &'static 
 impl Display for WithNames<'_, (ServiceId, Failure)> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let WithNames(snapshot, (id, Failure { resource, operation, fault })) = *self;
+        if fault == Fault::RootDisk {
+            return Plain(fault).fmt(f);
+        }
         let kind = kind_of(snapshot, id, resource);
         resource_name(snapshot, id, resource).fmt(f)?;
         f.write_str(match operation {
@@ -117,9 +120,9 @@ pub fn warning(snapshot: &Snapshot<'_>, id: ServiceId, warning: Failure) -> impl
         resource_name(snapshot, id, warning.resource).fmt(f)?;
         match (warning.operation, warning.fault) {
             (_, fault) if fault.is_of_writes() => write!(f, " takes no writes ({})", Plain(fault)),
-            (_, Fault::CheckMissing) => f.write_str(" has a `check` that cannot be run"),
+            (_, Fault::CheckMissing) => f.write_str(" has a check program that cannot be run"),
             (_, Fault::CheckFailed(code)) => {
-                write!(f, " has not passed its `check` (exit code {code}), which is repeated")
+                write!(f, " has not passed its check (exit code {code}), which is repeated")
             }
             (Operation::Probe, Fault::TimedOut) => f.write_str(" has not answered its probe, which is repeated"),
             (Operation::Probe, fault) => write!(f, " may fail to start ({})", Plain(fault)),
@@ -134,10 +137,11 @@ impl Display for Plain<Fault> {
             Fault::TimedOut | Fault::Late => "timed out",
             Fault::Exit(code @ 129..=192) => return write!(f, "killed by signal {}", code - 128),
             Fault::Exit(code) => return write!(f, "exit code {code}"),
-            Fault::CheckFailed(code) => return write!(f, "exit code {code} of its `check`"),
-            Fault::CheckMissing => "its `check` cannot be run",
+            Fault::CheckFailed(code) => return write!(f, "exit code {code} of its check program"),
+            Fault::CheckMissing => "its check program cannot be run",
             Fault::TooSmall => "the device is too small",
             Fault::NoJournal => "no journal",
+            Fault::RootDisk => "its root disk fails",
             Fault::WriteHangs => "a test write hangs",
             Fault::Errno(errno) | Fault::WriteFailed(errno) => return Plain(Errno(errno.into())).fmt(f),
             Fault::NotRunning | Fault::Inactive => "not active",
@@ -179,8 +183,9 @@ pub fn remedy(snapshot: &Snapshot<'_>, id: ServiceId, failure: Failure) -> &'sta
         (Fault::Io, _) => "see `dmesg` there, and check the disk, its paths, and the free space of a thin pool",
         (Fault::CheckFailed(_), _) => "`events` there has the output of that program",
         (Fault::CheckMissing, _) => "install that program there, or correct its path",
-        (Fault::TooSmall, _) => "if the disk has grown, rescan it there; do not run fsck",
-        (Fault::NoJournal, _) => "it needs an fsck after each crash, until you add one with `tune2fs -j`",
+        (Fault::TooSmall, _) => "if the disk has grown, rescan it there",
+        (Fault::NoJournal, _) => "it needs an fsck after each crash, until you add one with tune2fs -j",
+        (Fault::RootDisk, _) => "see its console, repair the disk, and reset the machine",
         (Fault::WriteHangs, _) => "unless a backup has frozen it, check its disk",
         (Fault::WriteFailed(_), _) => "check its free space, that of a thin pool, and `dmesg` there",
         (Fault::NotMounted, _) => "mount it there",

@@ -75,6 +75,7 @@ pub fn with_snapshot<T>(
         mismatches: &[],
         is_init: true,
         in_kernel_domain: false,
+        root_disk_is_in_trouble: false,
         hooks: Default::default(),
         has_watchdog: true,
         fstab: &[],

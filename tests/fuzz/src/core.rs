@@ -206,7 +206,12 @@ fn lockspaces(input: &mut Input<'_>, driver: &mut Driver, peer: NodeId) {
 /// Events of the node's system, operator and resources, and reports of members.
 fn service_event(input: &mut Input<'_>, driver: &mut Driver) {
     match input.below(8) {
-        0 => driver.step(Event::System(input.pick(&[System::Up, System::Booting, System::ShuttingDown]))),
+        0 => driver.step(Event::System(input.pick(&[
+            System::Up,
+            System::Booting,
+            System::ShuttingDown,
+            System::RootFails,
+        ]))),
         1 => driver.step(Event::ServiceRequest(services::request(input))),
         2..=4 => driver.finish_resource(services::outcome(input)),
         _ => {
@@ -253,6 +258,8 @@ fn beat(input: &mut Input<'_>, driver: &Driver) -> Heartbeat {
         staged: quorate::base::ConfigStamp::NONE,
         lockspaces: (input.peek() & 3).into(),
         returned_keys: quorate::base::NodeSet((input.peek() >> 4).into()),
+        intends_to_leave: input.peek() & 4 != 0,
+        misses_large_frames: input.peek() & 8 != 0,
         disks: values::disk_report(input),
         eviction_request: input
             .flag()

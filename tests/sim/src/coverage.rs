@@ -67,6 +67,7 @@ kinds! {
     // The core begins with `Booting`, and no agent sends it.
     "system up" = Event::System(System::Up | System::Booting),
     "shutdown" = Event::System(System::ShuttingDown),
+    "root fails" = Event::System(System::RootFails),
     "request" = Event::ServiceRequest(_),
     "resource done" = Event::ResourceDone { outcome: Outcome::Done, .. },
     "resource found" = Event::ResourceDone { outcome: Outcome::Found, .. },

@@ -386,6 +386,7 @@ macro_rules! each_directed_scenario {
             s11_frozen_mount_is_only_told,
             s11_failing_check_program_has_three_time_limits,
             s12_standby_with_a_warning_still_tries,
+            s13_service_leaves_a_dead_root_disk,
             place_upgrade_is_no_failure,
             place_unfit_node_is_skipped,
             place_outage_of_the_owner_moves_the_service,

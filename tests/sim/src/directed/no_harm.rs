@@ -1,4 +1,4 @@
-//! Services that do no harm: the rules S3 to S12.
+//! Services that do no harm: the rules S3 to S13.
 
 use quorate::base::directives::{Flags, ServiceRequest, Verb};
 use quorate::base::service::Operation::{Check, Probe, Start, Stop};
@@ -565,4 +565,18 @@ pub(super) fn s12_standby_with_a_warning_still_tries() {
     world.power_off(node(2));
     arrives(&mut world, 3);
     assert_eq!(warning(&world, 3), None);
+}
+
+/// S13: a service leaves a node whose root disk fails, but only for one whose root disk works.
+pub(super) fn s13_service_leaves_a_dead_root_disk() {
+    let mut world = running(&[web(&[2, 3])]);
+    world.add_defect(Defect::RootFails, set(&[2]), GROUP, FOREVER);
+    world.add_defect(Defect::RootFails, set(&[3]), GROUP, 40 * S);
+    stays(&mut world, 40 * S);
+    let mut stuck = world.clone();
+    arrives(&mut world, 3);
+    expect_resets(&mut world, 0);
+    stuck.add_defect(Defect::Fails(Stop), set(&[2]), DAEMON, FOREVER);
+    expect_resets(&mut stuck, 1);
+    arrives(&mut stuck, 3);
 }

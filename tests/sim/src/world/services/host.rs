@@ -74,6 +74,11 @@ impl Host {
         *self = Host { held, up_at: self.up_at, shutting_down, reboot_by: self.reboot_by, ..Host::default() };
     }
 
+    /// Has its agent been told that the root disk fails?
+    pub(super) fn root_fails(&self) -> bool {
+        self.reported.is_some_and(|(system, _)| system == System::RootFails)
+    }
+
     pub(super) fn holds_part_of(&self, spec: &ServiceSpec) -> bool {
         self.held.range(resources_of(spec)).next().is_some()
     }
@@ -209,11 +214,13 @@ impl World {
     }
 
     fn next_system_state(&mut self, node: usize) -> Option<Input> {
+        let root_fails = self.defects_of(node, Defect::RootFails).next().is_some();
         let machine = &mut self.machines[node];
         let system = match machine.host.shutting_down {
             true => System::ShuttingDown,
-            false if self.now >= machine.host.up_at => System::Up,
-            false => return None,
+            false if self.now < machine.host.up_at => return None,
+            false if root_fails => System::RootFails,
+            false => System::Up,
         };
         let reported = (system, machine.boot);
         (machine.host.reported.replace(reported) != Some(reported)).then_some(Input::System(system))

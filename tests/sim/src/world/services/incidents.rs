@@ -29,6 +29,8 @@ pub enum Defect {
     Broken,
     /// The network of an address has no carrier.
     NoLink,
+    /// The node's root disk fails. The resource does not matter.
+    RootFails,
     /// A required mount is missing.
     NotMounted,
     /// A probe finds it although it is not active, as when a local user has a process of the daemon's name.
@@ -131,16 +133,20 @@ impl World {
             Incident::StartByHand if is_required(resource) => {}
             // A backup has frozen the mount under the daemon. It gets no incident of its own, which would change the
             // incidents of the kept seeds.
-            Incident::Defect(Defect::Hangs(Operation::Check)) if is_mount(resource) && length % 2 == 0 => {
+            Incident::Defect(Defect::Hangs(Operation::Check)) if is_mount(resource) && length.is_multiple_of(2) => {
                 self.add_defect(Defect::Warns(Operation::Check), nodes, resource, length);
                 self.add_defect(Defect::Hangs(Operation::Check), nodes, daemon, length);
             }
-            Incident::Defect(Defect::Fails(Operation::Check)) if resource == daemon && length % 2 == 0 => {
+            Incident::Defect(Defect::Fails(Operation::Check)) if resource == daemon && length.is_multiple_of(2) => {
                 self.add_defect(Defect::CheckSays(Fault::CheckFailed(1)), nodes, daemon, length);
             }
-            Incident::Defect(Defect::Fails(Operation::Start)) if length % 2 == 0 => {
+            Incident::Defect(Defect::Fails(Operation::Start)) if length.is_multiple_of(2) => {
                 self.add_defect(Defect::Warns(Operation::Probe), nodes, resource, length);
                 self.add_defect(Defect::Fails(Operation::Start), nodes, resource, length);
+            }
+            Incident::Defect(Defect::Broken) if length.is_multiple_of(2) => {
+                self.add_defect(Defect::RootFails, nodes, resource, length);
+                self.add_defect(Defect::Broken, nodes, resource, length);
             }
             Incident::Defect(defect) => self.add_defect(defect, nodes, resource, length),
             Incident::Death => self.end_resource(resource),

@@ -81,6 +81,7 @@ impl World {
             let is_stopped = |spec: &ServiceSpec| view.members.iter().any(|by| self.has_typed_stop(by, spec.id));
             let unwanted = machine.host.specs.iter().filter(|spec| {
                 for_all
+                    || machine.host.root_fails()
                     || (no_disk && is_stopped(spec))
                     || view.members.iter().any(|by| self.has_pending_stop(by, spec.id))
                     || !lost.intersection(spec.disks).is_empty()
