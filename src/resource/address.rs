@@ -92,11 +92,21 @@ impl<'a> Address<'a> {
         }
         let prefix_of =
             |index| assigned.iter().find(|own| own.index == index && self.is_beside(own)).map(|own| own.prefix);
-        let links = self.links(cx)?.into_iter().filter(|link| link.carrier);
+        // A route through the port of a bridge or a bond gets no answers, and may cut the node off.
+        let links = self.links(cx)?.into_iter().filter(|link| link.carrier && !link.is_port);
         let places = links.map(|link| (prefix_of(link.interface.index), link.interface));
         let fitting =
             places.filter(|(prefix, interface)| self.interface.map_or(prefix.is_some(), |name| interface.name == name));
         fitting.max_by_key(|(prefix, _)| *prefix).map(|(prefix, interface)| (interface, prefix)).ok_or(Fault::NoLink)
+    }
+
+    /// True if another interface is the right one by now, or none may have the address. Without a carrier it stays.
+    fn is_misplaced(&self, held: &Held, cx: &Context<'_>) -> Result<bool, Fault> {
+        let index = held.claim.interface.index;
+        match self.choose(cx) {
+            Ok((interface, _)) => Ok(interface.index != index),
+            Err(_) => Ok(self.links(cx)?.iter().any(|link| link.interface.index == index && link.is_port)),
+        }
     }
 
     fn prepare(&self, cx: &Context<'_>) -> Result<Held, Fault> {
@@ -174,6 +184,11 @@ impl Endpoint for Address<'_> {
     }
 
     fn hold(&mut self, left_ms: u64, cx: &Context<'_>) -> Result<(), Fault> {
+        if let Some(held) = &self.held
+            && self.is_misplaced(held, cx)?
+        {
+            self.withdraw(cx)?;
+        }
         let held = self.held.take().map_or_else(|| self.prepare(cx), Ok)?;
         let was_there = self.note_routes(cx)?;
         self.give_way(held.claim.interface.index, cx)?;

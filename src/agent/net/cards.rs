@@ -149,7 +149,13 @@ mod tests {
         for (index, card) in (2..).zip(list.split(' ')) {
             let mac = [0x52, 0x54, 0, 0, 0, card.as_bytes()[1] - b'0'];
             let interface = Interface { name: card[..1].into(), index, mac };
-            cards.links.push(Link { interface, carrier: true, permanent_mac: None, has_master: card.contains('^') });
+            cards.links.push(Link {
+                interface,
+                carrier: true,
+                permanent_mac: None,
+                has_master: card.contains('^'),
+                is_port: card.contains('^'),
+            });
             let address = Assigned { index, ip: [192, 0, 2, 1].into(), prefix: 24, leased: false, secondary: false };
             cards.addresses.extend(card.contains('@').then_some(address));
         }

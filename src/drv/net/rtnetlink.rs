@@ -33,6 +33,8 @@ const RTNH_F_ONLINK: u32 = 4;
 const IFLA_ADDRESS: u16 = 1;
 const IFLA_IFNAME: u16 = 3;
 const IFLA_MASTER: u16 = 10;
+const IFLA_LINKINFO: u16 = 18;
+const IFLA_INFO_SLAVE_KIND: u16 = 4;
 const IFLA_PERM_ADDRESS: u16 = 54;
 const IFA_ADDRESS: u16 = 1;
 const IFA_LOCAL: u16 = 2;
@@ -105,6 +107,8 @@ pub struct Link {
     pub permanent_mac: Option<[u8; 6]>,
     /// True for a port of a bond or a bridge, or the virtual function below a card of Hyper-V.
     pub has_master: bool,
+    /// The same, but false for a member of a VRF, which keeps its own addresses.
+    pub is_port: bool,
 }
 
 /// An address of an interface.
@@ -132,11 +136,14 @@ pub fn links_where(most: usize, test: &dyn Fn(&Link) -> bool) -> io::Result<Vec<
         let attributes = message.get(IFINFOMSG_BYTES..)?;
         let name = String::from_utf8_lossy(find(attributes, IFLA_IFNAME)?.strip_suffix(&[0])?).into_owned();
         let mac = |kind| find(attributes, kind).and_then(|mac| mac.try_into().ok());
+        let has_master = find(attributes, IFLA_MASTER).is_some();
+        let master_kind = find(attributes, IFLA_LINKINFO).and_then(|info| find(info, IFLA_INFO_SLAVE_KIND));
         Some(Link {
             interface: Interface { name, index: u32_at(message, 4)?, mac: mac(IFLA_ADDRESS).unwrap_or_default() },
             carrier: u32_at(message, 8)? & IFF_LOWER_UP != 0,
             permanent_mac: mac(IFLA_PERM_ADDRESS),
-            has_master: find(attributes, IFLA_MASTER).is_some(),
+            has_master,
+            is_port: has_master && master_kind != Some(b"vrf\0"),
         })
     })
 }

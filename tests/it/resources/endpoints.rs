@@ -107,6 +107,26 @@ fn an_address_moves(net: &str, prefix: u8) {
 }
 
 #[test]
+fn an_address_follows_the_node_into_a_bridge_and_never_stays_on_its_port() {
+    isolated(|| {
+        let rig = network("10.0.0.", 24);
+        let lease_holder = start(&rig);
+        let place = || sh("ip -oneline address show to 10.0.0.50 | cut -d' ' -f2");
+        sh("ip link add br0 up type bridge; ip link set v0 master br0");
+        lease_holder.check(Failed(NoLink));
+        assert_eq!(place(), "");
+        sh("ip address flush dev v0; ip address add 10.0.0.1/24 dev br0");
+        wait_until("the bridge is up", || sh("ip link show br0").contains("LOWER_UP"));
+        lease_holder.check(Done);
+        assert_eq!(place(), "br0");
+
+        sh("ip address delete 10.0.0.1/24 dev br0; ip link set v0 nomaster; ip address add 10.0.0.1/24 dev v0");
+        lease_holder.lease(LONG_MS);
+        wait_until("a renewal moves it back", || place() == "v0");
+    });
+}
+
+#[test]
 fn an_ipv4_address_moves() {
     isolated(|| an_address_moves("10.0.0.", 24));
 }
