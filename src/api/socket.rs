@@ -13,7 +13,7 @@
 
 use core::fmt::{self, Write};
 use std::fs;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -23,6 +23,7 @@ use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketAddrUnix, SocketFla
 
 use super::absence;
 use super::exit::{Exit, Failure};
+use crate::drv::sys::peer_uid;
 
 /// Default name of the socket, and the first word of every answer.
 pub const NAME: &str = "quorate";
@@ -168,11 +169,12 @@ fn connect(path: &Path) -> Result<OwnedFd, Failure> {
     };
     let stream = try_connect(path, SocketFlags::empty()).map_err(failed)?;
     // In other directories anybody may have created the socket.
-    let server = sockopt::socket_peercred(&stream).map_err(failed)?.uid;
-    if may_ask(server.as_raw(), rustix::process::geteuid().as_raw()) {
+    let server = peer_uid(stream.as_fd())
+        .map_err(|error| (Exit::Timeout, format!("cannot tell who listens at {at}: {error}")))?;
+    if may_ask(server, rustix::process::geteuid().as_raw()) {
         return Ok(stream);
     }
-    Err((Exit::Permission, format!("{at} belongs to user {}, neither root nor you; not trusted", server.as_raw())))
+    Err((Exit::Permission, format!("{at} belongs to user {server}, neither root nor you; not trusted")))
 }
 
 fn hung(path: &Path, deadline: Duration) -> Failure {

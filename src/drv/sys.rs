@@ -173,6 +173,22 @@ pub fn sg_io(file: BorrowedFd<'_>, cdb: &[u8], transfer: Transfer<'_>, timeout_m
     })
 }
 
+/// The user of the process at the other end of a Unix socket.
+pub fn peer_uid(socket: BorrowedFd<'_>) -> io::Result<u32> {
+    let mut peer = libc::ucred { pid: 0, uid: u32::MAX, gid: u32::MAX };
+    let mut bytes = size_of::<libc::ucred>() as libc::socklen_t;
+    // JUSTIFICATION: the kernel gives pid 0 for a process outside the caller's pid namespace, which rustix's `UCred`
+    // cannot hold.
+    // SAFETY: the kernel writes at most `bytes` bytes to `peer`, which has that size and is valid with any contents.
+    let result = unsafe {
+        libc::getsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, libc::SO_PEERCRED, (&raw mut peer).cast(), &mut bytes)
+    };
+    if result != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(peer.uid)
+}
+
 /// Called with the requested size when an allocation fails, and with the state of the arena.
 pub type Exhausted = fn(bytes: usize, usage: Usage);
 

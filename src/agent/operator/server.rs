@@ -8,18 +8,19 @@
 use core::fmt;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Write};
+use std::os::fd::AsFd;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt, chown};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 
 use rustix::event::{PollFd, PollFlags};
 use rustix::io::Errno;
-use rustix::net::sockopt::socket_peercred;
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 use rustix::process::getuid;
 
 use crate::api::socket;
 use crate::drv::os::lock_file;
+use crate::drv::sys::peer_uid;
 use crate::ui::answer;
 use crate::ui::query::SocketQuery;
 
@@ -241,8 +242,8 @@ impl Client {
 /// read.
 fn access(stream: &UnixStream) -> Access {
     let own = getuid().as_raw();
-    match socket_peercred(stream) {
-        Ok(peer) if socket::may_ask(peer.uid.as_raw(), own) => Access::All,
+    match peer_uid(stream.as_fd()) {
+        Ok(peer) if socket::may_ask(peer, own) => Access::All,
         _ => Access::Read,
     }
 }

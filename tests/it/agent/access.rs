@@ -243,3 +243,21 @@ fn only_root_can_read_the_memory_of_an_agent_of_another_user() {
     other.wait().unwrap();
     assert_eq!(open, user);
 }
+
+/// The kernel hides the pid of a process outside a pid namespace from those inside.
+#[test]
+fn root_is_obeyed_across_pid_namespaces() {
+    if !has_root() {
+        return;
+    }
+    // The shell is the first process there.
+    let in_namespace = |binary: &Path| {
+        let mut command = Command::new("unshare");
+        command.args(["--pid", "--kill-child", "sh", "-c", "\"$@\"; exit $?", "sh"]).arg(binary);
+        command
+    };
+    let lab = Guarded::new("access-pids", None);
+    let _agent = lab.start_at(lab.socket().as_ref(), in_namespace(&lab.binary));
+    let output = in_namespace(&lab.binary).args(["dismiss", "--socket", lab.socket()]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}

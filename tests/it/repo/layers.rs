@@ -16,7 +16,7 @@ const ARROWS: [(&str, &[&str]); 14] = [
     ("health", &["base", "disk", "config", "cluster"]),
     ("heuristics", &["base", "config"]),
     ("drv", &["base", "disk", "scsi", "heuristics"]),
-    ("api", &[]),
+    ("api", &["drv"]),
     ("ui", &["api", "base", "disk", "scsi", "config", "cluster", "health", "heuristics", "drv"]),
     ("resource", &["base", "config", "drv"]),
     ("cli", &["api", "base", "disk", "scsi", "config", "cluster", "health", "drv", "ui", "resource"]),
