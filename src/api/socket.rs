@@ -41,6 +41,10 @@ const SEND_ATTEMPTS: u8 = 3;
 
 /// The time that an agent is given to finish its exit.
 const EXIT_TIME: Duration = Duration::from_millis(200);
+/// Interval between looks for a socket that was deleted.
+const DELETED_POLL: Duration = Duration::from_millis(50);
+/// The flags of a listening socket in /proc/net/unix (`__SO_ACCEPTCON`), and the type of a stream.
+const LISTENING: &str = " 00010000 0001 ";
 /// The last byte of a complete answer. No text contains it.
 pub const TRAILER: u8 = 0;
 
@@ -79,6 +83,7 @@ pub(super) fn exchange(socket: Option<&str>, request: &str, deadline: Duration) 
         let most = REQUEST_BYTES_MAX - 1;
         return Err((Exit::Usage, format!("the request is too long: an agent takes at most {most} bytes")));
     }
+    await_deleted(&path(socket.unwrap_or(NAME)), deadline)?;
     let path = match socket {
         Some(given) => path(given),
         None => {
@@ -119,6 +124,33 @@ pub(super) fn exchange(socket: Option<&str>, request: &str, deadline: Duration) 
             Err(error) => return Err(failed(error)),
         }
     }
+}
+
+/// Waits until an agent has made its deleted socket again. Callers would otherwise conclude that no agent runs.
+fn await_deleted(path: &Path, deadline: Duration) -> Result<(), Failure> {
+    let until = Instant::now() + deadline;
+    while is_deleted(path) {
+        if Instant::now() >= until {
+            let why = format!(
+                "an agent runs, but its socket {} is missing. In a container, mount the host's {DIRECTORY}. \
+                 Otherwise see `journalctl -t quorate`.",
+                path.display()
+            );
+            return Err((Exit::Timeout, why));
+        }
+        std::thread::sleep(DELETED_POLL);
+    }
+    Ok(())
+}
+
+/// Whether a process listens on a socket that was made at this path, and is no longer there.
+fn is_deleted(path: &Path) -> bool {
+    if !path.is_absolute() || !matches!(path.try_exists(), Ok(false)) {
+        return false;
+    }
+    let table = fs::read("/proc/net/unix").unwrap_or_default();
+    let ending = format!(" {}", path.display());
+    String::from_utf8_lossy(&table).lines().any(|row| row.ends_with(&ending) && row.contains(LISTENING))
 }
 
 fn decode(answer: &[u8], path: &Path) -> Result<(Exit, String), Failure> {

@@ -40,6 +40,8 @@ use crate::ui::{AgentInfo, Snapshot, answer, health, reply};
 const CONSOLE_RETRY_MS: u64 = 20;
 /// Interval between log lines that say why the gate is closed.
 const GATE_LINE_MS: u64 = 5_000;
+/// The least time between two checks that the socket is still there.
+const SOCKET_CHECK_MS: u64 = 500;
 
 /// The consoles, the socket and the hooks of an agent.
 pub(crate) struct Operator {
@@ -47,6 +49,8 @@ pub(crate) struct Operator {
     /// A console has not accepted all of its output.
     console_pending: bool,
     server: Server,
+    /// When to next check that the socket is still there.
+    socket_check_ms: u64,
     pub hooks: Hooks,
     onsets: Box<Onsets>,
     notes: Notes,
@@ -71,6 +75,7 @@ impl Operator {
             consoles,
             console_pending: false,
             server,
+            socket_check_ms: now_ms,
             notes: Notes { installed: None, lasting: Subjects::NONE, hooks: hooks.info(), request_pending: false },
             hooks,
             onsets: Box::new(Onsets::NONE),
@@ -140,6 +145,10 @@ impl Operator {
         self.consoles.serve(source.now_ms, &mut |console, query| {
             desk.answer(Some(&query), &mut |snapshot| console.answer(&query, snapshot));
         });
+        if source.now_ms >= self.socket_check_ms {
+            self.socket_check_ms = source.now_ms + SOCKET_CHECK_MS;
+            self.server.restore();
+        }
         self.server.serve(source.now_ms, &mut |line, out| desk.answer_client(line, out));
         desk.orders
     }

@@ -9,12 +9,12 @@ use core::fmt;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
-use std::os::unix::fs::{FileTypeExt, PermissionsExt, chown};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, chown};
 use std::os::unix::net::{UnixListener, UnixStream};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::event::{PollFd, PollFlags};
-use rustix::io::Errno;
+use rustix::fs::{Mode, OFlags};
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 use rustix::process::getuid;
 
@@ -47,10 +47,17 @@ type Answer = heapless::Vec<u8, { socket::ANSWER_BYTES_MAX }>;
 /// The socket and its clients.
 pub struct Server {
     listener: UnixListener,
+    /// The socket's file. Unlike its path, this is not affected by the switch to the real root.
+    file: File,
+    path: PathBuf,
+    read_group: Option<u32>,
     /// The listener is ignored until this time.
     paused_until_ms: Option<u64>,
     /// Held until this process ends.
-    _lock: File,
+    lock: File,
+    lock_path: PathBuf,
+    /// The socket is deleted, and the log says why it could not be made again.
+    has_complained: bool,
     /// The client that has not received all of its answer yet. There is a single buffer for answers, so the others wait
     /// for it.
     receiving: Option<Client>,
@@ -78,16 +85,56 @@ struct Client {
 impl Server {
     /// Listens at this path. Members of the group may read.
     pub fn bind(path: &Path, read_group: Option<u32>) -> io::Result<Server> {
-        if let Some(dir) = path.parent().filter(|dir| *dir == Path::new(socket::DIRECTORY)) {
-            fs::create_dir_all(dir)?;
-            // Members of the group need access to the directory, regardless of the umask.
-            fs::set_permissions(dir, Permissions::from_mode(0o755))?;
+        make_directory(path)?;
+        // A killed agent leaves its socket behind but not its lock.
+        let lock_path = path.with_added_extension("lock");
+        let Some(lock) = lock_file::take(&lock_path)? else {
+            let why = "another agent is using it; choose another path with --socket";
+            return Err(io::Error::new(io::ErrorKind::AddrInUse, why));
+        };
+        let (listener, file) = listen(path, read_group).map_err(|error| match error.kind() {
+            io::ErrorKind::AddrInUse => io::Error::new(error.kind(), "the path exists and is not a socket; remove it"),
+            _ => error,
+        })?;
+        Ok(Server {
+            listener,
+            file,
+            path: path.into(),
+            read_group,
+            paused_until_ms: None,
+            lock,
+            lock_path,
+            has_complained: false,
+            receiving: None,
+            idle: heapless::Vec::new(),
+            answer: Box::new(Answer::new()),
+        })
+    }
+
+    /// Makes the socket again if somebody has deleted it. Without it, not even a shutdown could stop the services.
+    pub fn restore(&mut self) {
+        if !is_deleted(&self.file) {
+            return;
         }
-        let _lock = lock(path)?;
-        let listener = listen(path, read_group)?;
-        listener.set_nonblocking(true)?;
-        let (idle, answer) = (heapless::Vec::new(), Box::new(Answer::new()));
-        Ok(Server { listener, paused_until_ms: None, _lock, receiving: None, idle, answer })
+        let result = self.bind_again();
+        let at = self.path.display();
+        match &result {
+            Ok(()) => log::warn!("the socket {at} was deleted, and is there again"),
+            Err(_) if self.has_complained => {}
+            Err(error) => log::error!("the socket {at} was deleted, and cannot be made again: {}", error.kind()),
+        }
+        self.has_complained = result.is_err();
+    }
+
+    fn bind_again(&mut self) -> io::Result<()> {
+        make_directory(&self.path)?;
+        if is_deleted(&self.lock) {
+            self.lock = lock_file::take(&self.lock_path)?.ok_or(io::ErrorKind::AddrInUse)?;
+        }
+        let (listener, file) = listen(&self.path, self.read_group)?;
+        self.listener = listener;
+        self.file = file;
+        Ok(())
     }
 
     /// Serves the clients as far as possible without blocking. The number of new clients per call is limited.
@@ -248,29 +295,36 @@ fn access(stream: &UnixStream) -> Access {
     }
 }
 
-/// Prevents a second agent on this path. A killed agent leaves its socket behind but not its lock.
-fn lock(path: &Path) -> io::Result<File> {
-    lock_file::take(&path.with_added_extension("lock"))?.ok_or_else(|| {
-        io::Error::new(io::ErrorKind::AddrInUse, "another agent is using it; choose another path with --socket")
-    })
+fn is_deleted(file: &File) -> bool {
+    file.metadata().is_ok_and(|about| about.nlink() == 0)
 }
 
-fn listen(path: &Path, read_group: Option<u32>) -> io::Result<UnixListener> {
+/// Makes the default directory, if the socket is to be in it.
+fn make_directory(path: &Path) -> io::Result<()> {
+    if path.parent() != Some(Path::new(socket::DIRECTORY)) {
+        return Ok(());
+    }
+    fs::create_dir_all(socket::DIRECTORY)?;
+    // Members of the group need access to the directory, regardless of the umask.
+    fs::set_permissions(socket::DIRECTORY, Permissions::from_mode(0o755))
+}
+
+/// Returns the socket, and its file.
+fn listen(path: &Path, read_group: Option<u32>) -> io::Result<(UnixListener, File)> {
     if fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket()) {
         fs::remove_file(path)?;
     }
-    let socket = rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
-    rustix::net::bind(&socket, &SocketAddrUnix::new(path)?).map_err(|error| match error {
-        Errno::ADDRINUSE => io::Error::new(io::ErrorKind::AddrInUse, "the path exists and is not a socket; remove it"),
-        error => error.into(),
-    })?;
+    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+    let socket = rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
+    rustix::net::bind(&socket, &SocketAddrUnix::new(path)?)?;
+    let file = rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
     // Nobody can connect before `listen`, so the initial file mode is irrelevant.
     if let Some(group) = read_group {
         chown(path, None, Some(group))?;
     }
     fs::set_permissions(path, Permissions::from_mode(if read_group.is_some() { 0o660 } else { 0o600 }))?;
     rustix::net::listen(&socket, BACKLOG)?;
-    Ok(socket.into())
+    Ok((socket.into(), file.into()))
 }
 
 enum Line {
@@ -370,6 +424,15 @@ mod tests {
         let refused = Server::bind(&path, None).map(drop).unwrap_err();
         assert!(refused.to_string().contains("not a socket; remove it") && path.exists(), "{refused}");
         remove(&path);
+    }
+
+    #[test]
+    fn a_deleted_socket_is_not_taken_for_the_end_of_the_agent() {
+        let path = path("deleted");
+        let _server = Server::bind(&path, None).unwrap();
+        remove(&path);
+        let (exit, why) = crate::api::Client::new(path.to_str()).within(Duration::ZERO).command("status").unwrap_err();
+        assert!(exit == crate::api::Exit::Timeout && why.starts_with("an agent runs"), "{exit:?} {why}");
     }
 
     #[test]

@@ -9,13 +9,13 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use quorate::api::socket;
+use quorate::api::{Client, socket};
 use quorate::config::Cluster;
 use rustix::process::{Gid, Uid};
 use rustix::thread::{set_thread_gid, set_thread_uid};
 
 use crate::support::lab::Lab;
-use crate::support::process::Agent;
+use crate::support::process::{Agent, TIMEOUT};
 use crate::support::root::has_root;
 
 const USER: &str = "54321";
@@ -177,7 +177,7 @@ fn the_socket_is_a_path_that_only_root_controls() {
     container.args(["--mount", "sh", "-c", "mount -t tmpfs none /run && exec \"$@\"", "sh"]);
     container.arg(&lab.binary).args(["leave", "--now", "--yes", "--socket", lab.socket()]);
     let Output { status, stderr, .. } = container.output().unwrap();
-    assert_eq!(status.code(), Some(3), "{}", String::from_utf8_lossy(&stderr));
+    assert_eq!(status.code(), Some(7), "{}", String::from_utf8_lossy(&stderr));
     assert_eq!(lab.quorate(&root, &["wait", "--active", "--timeout", "1"]).0, Some(0), "it did not leave");
 }
 
@@ -260,4 +260,17 @@ fn root_is_obeyed_across_pid_namespaces() {
     let _agent = lab.start_at(lab.socket().as_ref(), in_namespace(&lab.binary));
     let output = in_namespace(&lab.binary).args(["dismiss", "--socket", lab.socket()]).output().unwrap();
     assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn a_deleted_socket_is_made_again_with_its_lock() {
+    let lab = Lab::new("access-deleted", 1, |_| ());
+    let _agents = lab.start_all();
+    let lock = format!("{}.lock", lab.socket(1));
+    fs::remove_file(&lock).unwrap();
+    fs::remove_file(lab.socket(1)).unwrap();
+    let socket = lab.socket(1);
+    let answer = Client::new(Some(&socket)).within(TIMEOUT).command("status");
+    assert!(answer.is_ok(), "{answer:?}");
+    assert!(fs::File::open(lock).unwrap().try_lock().is_err());
 }
