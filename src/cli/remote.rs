@@ -2,6 +2,9 @@
 //!
 //! All commands for a machine share one connection, so ssh asks for a password once. Every user of a machine can read
 //! command lines: secrets belong on standard input.
+//!
+//! A login may print anything before and after a command. So a remote command prints a *mark* at both ends of its
+//! outputs, and only the text between the marks counts.
 
 use std::io::IsTerminal;
 use std::os::unix::fs::DirBuilderExt;
@@ -31,6 +34,8 @@ pub struct Machine {
 struct Link {
     host: String,
     directory: String,
+    /// Makes the directory and the mark unique.
+    token: String,
 }
 
 enum Sudo {
@@ -81,11 +86,12 @@ impl Machine {
         }
         let mut random = [0; 8];
         let _ = rustix::rand::getrandom(&mut random, rustix::rand::GetRandomFlags::empty());
+        let token = format!("{:016x}", u64::from_le_bytes(random));
         // Not in $TMPDIR: the path of a socket must be short. Creation fails if another user was there first.
-        let directory = format!("/tmp/quorate-ssh-{:x}", u64::from_le_bytes(random));
+        let directory = format!("/tmp/quorate-ssh-{token}");
         let created = std::fs::DirBuilder::new().mode(0o700).create(&directory);
         created.map_err(|error| format!("Cannot create {directory}: {error}."))?;
-        let mut machine = Machine { link: Some(Link { host: host.into(), directory }), sudo: Sudo::NotNeeded };
+        let mut machine = Machine { link: Some(Link { host: host.into(), directory, token }), sudo: Sudo::NotNeeded };
         if !block_on(machine.log_in())? {
             block_on(machine.become_root())?;
         }
@@ -101,11 +107,11 @@ impl Machine {
     pub async fn log_in(&self) -> Result<bool, String> {
         let Some(link) = &self.link else { return Ok(true) };
         let batch = if std::io::stdin().is_terminal() { "-oBatchMode=no" } else { "-oBatchMode=yes" };
-        let mut ssh = link.ssh(&[batch, "-oControlMaster=auto", "-oControlPersist=900"]);
         let missing = |why| format!("Cannot log in to {} ({why}). Run `apt install openssh-client` here.", link.host);
-        let dialogue = Dialogue::spawn("ssh", ssh.arg("id -u")).map_err(missing)?;
+        let dialogue =
+            link.start(&[batch, "-oControlMaster=auto", "-oControlPersist=900"], "", "id -u").map_err(missing)?;
         let user = dialogue.finish(LOGIN_TIMEOUT_S).await.and_then(Output::checked);
-        user.map(|user| user.lines().last() == Some("0")).map_err(|why| login_failure(&link.host, &why))
+        user.map(|user| user.trim() == "0").map_err(|why| login_failure(&link.host, &why))
     }
 
     async fn become_root(&mut self) -> Result<(), String> {
@@ -151,8 +157,7 @@ impl Machine {
             Sudo::WithoutPassword => "env LC_ALL=C sudo -k -n ",
             Sudo::Password(_) => "env LC_ALL=C sudo -k -S -p '' ",
         };
-        let mut ssh = link.ssh(&["-oBatchMode=yes", "-oControlMaster=no"]);
-        let mut dialogue = Dialogue::spawn("ssh", ssh.arg(format!("{sudo}sh -c {}", quote(&script))))?;
+        let mut dialogue = link.start(&["-oBatchMode=yes", "-oControlMaster=no"], sudo, &script)?;
         if let Sudo::Password(password) = &self.sudo {
             dialogue.send(password, 60).await?;
         }
@@ -161,6 +166,16 @@ impl Machine {
 }
 
 impl Link {
+    /// Starts `script` between the marks. `sudo` precedes the shell that runs it.
+    fn start(&self, options: &[&str], sudo: &str, script: &str) -> Result<Dialogue, String> {
+        // The command line does not contain the mark, since a login may print that too.
+        let mark = format!("printf '<%s>' {0}; printf '<%s>' {0} >&2", self.token);
+        let marked = format!("{mark}\n({script}\n)\ncode=$?; {mark}; exit $code");
+        let mut dialogue = Dialogue::spawn("ssh", self.ssh(options).arg(format!("{sudo}sh -c {}", quote(&marked))))?;
+        dialogue.output.expect_mark(&format!("<{}>", self.token));
+        Ok(dialogue)
+    }
+
     fn ssh(&self, options: &[&str]) -> Command {
         let mut ssh = Command::new("ssh");
         ssh.args(["-T", "-oConnectTimeout=30", "-oServerAliveInterval=15", "-oLogLevel=ERROR"]);
@@ -226,10 +241,19 @@ pub struct Dialogue {
 
 /// Reads both outputs of a command, so that it never blocks on a full pipe.
 struct Collector {
-    stdout: Option<ChildStdout>,
-    stderr: Option<ChildStderr>,
-    text: Vec<u8>,
-    errors: Vec<u8>,
+    stdout: Pipe<ChildStdout>,
+    stderr: Pipe<ChildStderr>,
+}
+
+/// One output of a command.
+struct Pipe<R> {
+    /// `None` after its end.
+    reader: Option<R>,
+    bytes: Vec<u8>,
+    /// Empty for a command on this machine.
+    mark: Vec<u8>,
+    /// False until the first mark has come. Until then `bytes` has the words of ssh, sudo and the login.
+    has_begun: bool,
 }
 
 impl Dialogue {
@@ -237,8 +261,8 @@ impl Dialogue {
         let child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true).spawn();
         let mut child = child.map_err(|error| format!("cannot start {program}: {error}"))?;
-        let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
-        Ok(Dialogue { child, output: Collector { stdout, stderr, text: Vec::new(), errors: Vec::new() } })
+        let output = Collector { stdout: Pipe::new(child.stdout.take()), stderr: Pipe::new(child.stderr.take()) };
+        Ok(Dialogue { child, output })
     }
 
     /// Sends one line. If the command has ended, the next `receive` or `finish` says why.
@@ -270,18 +294,25 @@ impl Dialogue {
             status.map_err(|error| error.to_string())
         });
         let code = status.await?.code().unwrap_or(255);
-        let [text, errors] =
-            [&self.output.text, &self.output.errors].map(|bytes| String::from_utf8_lossy(bytes).into());
-        Ok(Output { code, text, errors })
+        if code == 0 && !self.output.stdout.has_begun {
+            return Err("the login has ended without running the command".into());
+        }
+        Ok(Output { code, text: self.output.stdout.text(), errors: self.output.stderr.text() })
     }
 }
 
 impl Collector {
+    fn expect_mark(&mut self, mark: &str) {
+        self.stdout.expect_mark(mark);
+        self.stderr.expect_mark(mark);
+    }
+
     /// Waits for more output, or for the end of a pipe.
     async fn read(&mut self) -> Result<(), String> {
-        read(&mut self.stdout, &mut self.text).or(read(&mut self.stderr, &mut self.errors)).await;
-        self.errors.drain(..self.errors.len().saturating_sub(ERRORS_BYTES_MAX));
-        if self.text.len() > OUTPUT_BYTES_MAX {
+        self.stdout.read().or(self.stderr.read()).await;
+        let errors = &mut self.stderr.bytes;
+        errors.drain(..errors.len().saturating_sub(ERRORS_BYTES_MAX));
+        if self.stdout.bytes.len() > OUTPUT_BYTES_MAX {
             return Err(format!("more than {OUTPUT_BYTES_MAX} bytes of output"));
         }
         Ok(())
@@ -301,13 +332,11 @@ impl Collector {
 
     async fn line(&mut self) -> Result<String, String> {
         loop {
-            if let Some(end) = self.text.iter().position(|byte| *byte == b'\n') {
-                let line = String::from_utf8_lossy(&self.text[..end]).into_owned();
-                self.text.drain(..=end);
+            if let Some(line) = self.stdout.take_line() {
                 return Ok(line);
             }
-            if self.stdout.is_none() && self.stderr.is_none() {
-                let errors = String::from_utf8_lossy(&self.errors);
+            if self.stdout.reader.is_none() && self.stderr.reader.is_none() {
+                let errors = self.stderr.text();
                 return Err(
                     if errors.is_empty() { "the command ended without an answer" } else { errors.trim() }.into()
                 );
@@ -318,13 +347,56 @@ impl Collector {
     }
 }
 
-/// Appends one chunk from `pipe`, or closes it at its end. For a closed one this never returns.
-async fn read(pipe: &mut Option<impl AsyncRead + Unpin>, into: &mut Vec<u8>) {
-    let Some(open) = pipe else { return pending().await };
-    let mut chunk = [0; 4096];
-    match open.read(&mut chunk).await {
-        Ok(count @ 1..) => into.extend_from_slice(&chunk[..count]),
-        _ => *pipe = None,
+impl<R: AsyncRead + Unpin> Pipe<R> {
+    fn new(reader: Option<R>) -> Pipe<R> {
+        Pipe { reader, bytes: Vec::new(), mark: Vec::new(), has_begun: true }
+    }
+
+    fn expect_mark(&mut self, mark: &str) {
+        self.mark = mark.into();
+        self.has_begun = false;
+    }
+
+    /// Appends one chunk, or closes the pipe at its end. For a closed one this never returns.
+    async fn read(&mut self) {
+        let Some(reader) = &mut self.reader else { return pending().await };
+        let mut chunk = [0; 4096];
+        match reader.read(&mut chunk).await {
+            Ok(count @ 1..) => self.bytes.extend_from_slice(&chunk[..count]),
+            _ => self.reader = None,
+        }
+        if !self.has_begun
+            && let Some(at) = self.find_mark()
+        {
+            self.bytes.drain(..at + self.mark.len());
+            self.has_begun = true;
+        }
+    }
+
+    fn find_mark(&self) -> Option<usize> {
+        if self.mark.is_empty() {
+            return None;
+        }
+        self.bytes.windows(self.mark.len()).position(|window| window == self.mark)
+    }
+
+    /// The bytes before the second mark.
+    fn own_bytes(&self) -> &[u8] {
+        &self.bytes[..self.find_mark().unwrap_or(self.bytes.len())]
+    }
+
+    fn text(&self) -> String {
+        String::from_utf8_lossy(self.own_bytes()).into()
+    }
+
+    fn take_line(&mut self) -> Option<String> {
+        if !self.has_begun {
+            return None;
+        }
+        let end = self.own_bytes().iter().position(|byte| *byte == b'\n')?;
+        let line = String::from_utf8_lossy(&self.bytes[..end]).into();
+        self.bytes.drain(..=end);
+        Some(line)
     }
 }
 

@@ -49,17 +49,13 @@ async fn program(link: &Machine, machine: &Survey) -> Result<String, String> {
     let binary = std::fs::read("/proc/self/exe").map_err(|error| error.to_string())?;
     // Directories for temporary files often forbid programs.
     let script = "copy=$(mktemp ~root/.quorate-XXXXXX) && cat >$copy && chmod 700 $copy && echo $copy";
-    let copy = quote(link.run_with(script, &binary, TIMEOUT_S).await?.lines().last().unwrap_or_default());
+    let copy = quote(link.run_with(script, &binary, TIMEOUT_S).await?.trim());
     Ok(format!("exec 3<{copy}; rm {copy}; /proc/self/fd/3"))
 }
 
-/// The next list. The machine's shell may print other lines before it.
+/// The next list.
 async fn receive(dialogue: &mut Dialogue) -> Result<Vec<String>, String> {
-    loop {
-        if let Ok(list) = serde_json::from_str(&dialogue.receive(TIMEOUT_S).await?) {
-            return Ok(list);
-        }
-    }
+    serde_json::from_str(&dialogue.receive(TIMEOUT_S).await?).map_err(|error| error.to_string())
 }
 
 async fn probe(hosts: &Hosts, goal: &Goal, network: usize, plan: &mut Plan) -> Result<(), String> {

@@ -244,7 +244,7 @@ pub(super) async fn disks(machine: &Machine) -> Result<String, String> {
 pub(super) async fn everything(machine: &Machine) -> Result<String, String> {
     let now_s = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64);
     let (before_s, time, after_s) = (now_s(), machine.run("date +%s", TIMEOUT_S).await?, now_s());
-    let time_s: i64 = time.lines().last().and_then(|line| line.parse().ok()).ok_or("it does not tell its time")?;
+    let time_s: i64 = time.trim().parse().map_err(|_| "it does not tell its time")?;
     let ahead_s = time_s - time_s.max(before_s).min(after_s);
     let output = machine.run(&[DISKS, include_str!("machine.sh"), "true"].concat(), TIMEOUT_S).await?;
     Ok(format!("clock {ahead_s}\n{output}"))

@@ -125,7 +125,8 @@ fn two_machines_that_are_one_initiator_fail() {
 #[test]
 fn a_copy_of_the_disk_is_not_shared() {
     let rig = Rig::new("copy", Personality::Spc4);
-    rig.fails("cp disk copy; quorate child initiator copy 0 2 blank", &[], "NOT usable as a shared disk");
+    let on_a_copy = r#"cp disk copy; sh -c "$(echo "$command" | sed 's/initiator [^ ]*/initiator copy/')""#;
+    rig.fails(on_a_copy, &[], "NOT usable as a shared disk");
     assert!(rig.is_as_found());
 }
 

@@ -1,5 +1,6 @@
 # Makes the machines n1, n2 and n3 out of namespaces, in the current directory.
-# They share the files sdb and sdc as disks. `bin/ssh HOST COMMAND` enters one.
+# They share the files sdb and sdc as disks. `bin/ssh HOST COMMAND` enters one,
+# and first runs its /etc/login.
 set -e
 mount -t tmpfs none /run
 [ ! -d /boot ] || mount -t tmpfs none /boot
@@ -47,11 +48,13 @@ cd "$PWD"
 export PATH="$PWD/bin:\$PATH"
 exec nsenter -t $PPID -m ip netns exec "\$1" unshare -u sh -ec '
 	hostname \$0
+	cd "$PWD"
 	mount --bind "$PWD/block" /sys/block
 	mount --bind "$PWD/\$0-card" /sys/class/net/eth0
 	[ ! -d /sys/class/watchdog ] || mount -t tmpfs none /sys/class/watchdog
 	mount --bind /run/dev /dev
 	mount --bind "$PWD/\$0" /etc
+	[ ! -e /etc/login ] || . /etc/login
 	exec sh -c "\$1"' "\$@"
 END
 chmod +x bin/ssh

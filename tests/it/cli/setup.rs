@@ -242,6 +242,18 @@ fn a_failed_read_is_no_evidence_of_an_unused_disk() {
 }
 
 #[test]
+fn what_a_login_prints_is_ignored() {
+    let Some(machines) = Machines::new("what_a_login_prints_is_ignored") else { return };
+    let login = r#"echo rival hello; printf 'hello %s' "$1" >&2; sh -c "$1" || code=$?; echo hello; exit $code"#;
+    fs::write(machines.0.0.join("n2/login"), login).unwrap();
+    fs::write(machines.0.0.join("n2/quorate/full"), "No space left").unwrap();
+    let output = machines.expect(&format!("{SETUP} --yes"), 1, &[r#"failed on n2:\n"#, "No space left"]);
+    assert!(!output.contains("hello"), "{output}");
+    let all = machines.run("n1", "quorate report -o r.tgz >&2 && tar tf r.tgz && tar xOf r.tgz");
+    assert!(all.contains("/n2/installed.toml\n") && !all.contains("hello"), "{all}");
+}
+
+#[test]
 fn a_report_has_all_nodes_that_answer_and_no_secret() {
     let Some(machines) = Machines::new("a_report_has_all_nodes") else { return };
     machines.expect(&format!("{SETUP} --yes"), 0, &[]);

@@ -112,21 +112,16 @@ fn common_name(device: &str) -> Result<String, Failure> {
 
 /// Waits until a machine has claimed the disk and found it unused.
 fn await_ready(side: &mut Dialogue, host: &str) -> Result<(), Failure> {
-    loop {
-        let line = block_on(side.receive(SILENCE_S)).map_err(|why| {
-            (
-                Exit::No,
-                format!("the check did not start on {host} ({why}). Is this version of quorate installed there?"),
-            )
-        })?;
-        match serde_json::from_str(&line) {
-            Ok(Answer::Ready) => return Ok(()),
-            Ok(Answer::Refused(code, why)) => {
-                return Err((Exit::from_code(code).unwrap_or(Exit::No), format!("on {host}, {why}.")));
-            }
-            // Other lines come from login scripts.
-            _ => {}
+    let failed = |why: &str| {
+        (Exit::No, format!("the check did not start on {host} ({why}). Is this version of quorate installed there?"))
+    };
+    let line = block_on(side.receive(SILENCE_S)).map_err(|why| failed(&why))?;
+    match serde_json::from_str(&line) {
+        Ok(Answer::Ready) => Ok(()),
+        Ok(Answer::Refused(code, why)) => {
+            Err((Exit::from_code(code).unwrap_or(Exit::No), format!("on {host}, {why}.")))
         }
+        _ => Err(failed(&line)),
     }
 }
 
