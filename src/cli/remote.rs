@@ -23,6 +23,8 @@ const OUTPUT_BYTES_MAX: usize = 16 << 20;
 const ERRORS_BYTES_MAX: usize = 2048;
 /// Long enough to compare a host key and type a password.
 const LOGIN_TIMEOUT_S: u64 = 300;
+/// The exit code of ssh for its own failures.
+const SSH_FAILED: i32 = 255;
 
 /// A machine on which commands run as root.
 pub struct Machine {
@@ -42,6 +44,22 @@ enum Sudo {
     NotNeeded,
     WithoutPassword,
     Password(String),
+}
+
+/// Why no commands can run on a machine. Each has sentences that name the machine and the way out.
+#[derive(Debug)]
+pub enum NoAccess {
+    /// It does not answer, and may be off.
+    Absent(String),
+    /// Waiting for it would not help.
+    Refused(String),
+}
+
+impl From<NoAccess> for String {
+    fn from(error: NoAccess) -> String {
+        let (NoAccess::Absent(text) | NoAccess::Refused(text)) = error;
+        text
+    }
 }
 
 /// The result of a command that ended.
@@ -79,10 +97,10 @@ impl Machine {
         Machine { link: None, sudo: Sudo::NotNeeded }
     }
 
-    /// Logs in to `[USER@]HOST`. Passwords are asked for only on a terminal. The error names the host and the way out.
-    pub fn connect(host: &str) -> Result<Machine, String> {
+    /// Logs in to `[USER@]HOST`. Passwords are asked for only on a terminal.
+    pub fn connect(host: &str) -> Result<Machine, NoAccess> {
         if host.is_empty() || host.starts_with('-') || quote(host) != host {
-            return Err(format!("`{host}` is not a machine: write HOST or USER@HOST."));
+            return Err(NoAccess::Refused(format!("`{host}` is not a machine: write HOST or USER@HOST.")));
         }
         let mut random = [0; 8];
         let _ = rustix::rand::getrandom(&mut random, rustix::rand::GetRandomFlags::empty());
@@ -90,10 +108,10 @@ impl Machine {
         // Not in $TMPDIR: the path of a socket must be short. Creation fails if another user was there first.
         let directory = format!("/tmp/quorate-ssh-{token}");
         let created = std::fs::DirBuilder::new().mode(0o700).create(&directory);
-        created.map_err(|error| format!("Cannot create {directory}: {error}."))?;
+        created.map_err(|error| NoAccess::Refused(format!("Cannot create {directory}: {error}.")))?;
         let mut machine = Machine { link: Some(Link { host: host.into(), directory, token }), sudo: Sudo::NotNeeded };
         if !block_on(machine.log_in())? {
-            block_on(machine.become_root())?;
+            block_on(machine.become_root()).map_err(NoAccess::Refused)?;
         }
         Ok(machine)
     }
@@ -104,14 +122,23 @@ impl Machine {
     }
 
     /// Opens the shared connection, also after a reboot. Returns whether the user is root.
-    pub async fn log_in(&self) -> Result<bool, String> {
+    pub async fn log_in(&self) -> Result<bool, NoAccess> {
         let Some(link) = &self.link else { return Ok(true) };
         let batch = if std::io::stdin().is_terminal() { "-oBatchMode=no" } else { "-oBatchMode=yes" };
         let missing = |why| format!("Cannot log in to {} ({why}). Run `apt install openssh-client` here.", link.host);
-        let dialogue =
-            link.start(&[batch, "-oControlMaster=auto", "-oControlPersist=900"], "", "id -u").map_err(missing)?;
-        let user = dialogue.finish(LOGIN_TIMEOUT_S).await.and_then(Output::checked);
-        user.map(|user| user.trim() == "0").map_err(|why| login_failure(&link.host, &why))
+        let dialogue = link.start(&[batch, "-oControlMaster=auto", "-oControlPersist=900"], "", "id -u");
+        let dialogue = dialogue.map_err(missing).map_err(NoAccess::Refused)?;
+        let output = dialogue.finish(LOGIN_TIMEOUT_S).await.map_err(|why| login_failure(&link.host, &why))?;
+        let has_logged_in = output.code != SSH_FAILED;
+        match output.checked() {
+            Ok(user) => Ok(user.trim() == "0"),
+            Err(why) if has_logged_in => Err(NoAccess::Refused(format!(
+                "The login to {} runs no commands ({}). Check the account and its shell.",
+                link.host,
+                last_line(&why)
+            ))),
+            Err(why) => Err(login_failure(&link.host, &why)),
+        }
     }
 
     async fn become_root(&mut self) -> Result<(), String> {
@@ -125,14 +152,13 @@ impl Machine {
                 tried = self.run("true", 60).await;
             }
         }
-        tried.map(drop).map_err(|why| {
-            format!(
-                "Cannot become root on {} ({}). Log in as root, or as a user who may use sudo. A password for sudo can \
-                 only be typed on a terminal.",
-                self.name(),
-                last_line(&why)
-            )
-        })
+        let Err(why) = tried else { return Ok(()) };
+        let hint = if why.contains("must have a tty") {
+            "Log in as root, or add `Defaults:USER !requiretty` to its sudoers."
+        } else {
+            "Log in as root, or as a user who may use sudo. A password for sudo can only be typed on a terminal."
+        };
+        Err(format!("Cannot become root on {} ({}). {hint}", self.name(), last_line(&why)))
     }
 
     /// Runs `script` with sh. Returns its standard output, or its complaint if it fails.
@@ -198,7 +224,7 @@ fn last_line(text: &str) -> &str {
 }
 
 /// ssh has one exit code for all failures, so the hint is chosen by its message.
-fn login_failure(host: &str, why: &str) -> String {
+fn login_failure(host: &str, why: &str) -> NoAccess {
     let is_root = !host.contains('@') || host.starts_with("root@");
     let hint = if why.contains("Permission denied") && !is_root {
         format!("A password can only be typed on a terminal. To use a key, run `ssh-copy-id {host}` as root here.")
@@ -214,7 +240,11 @@ fn login_failure(host: &str, why: &str) -> String {
     } else {
         "Check its name or address, and that it is running.".into()
     };
-    format!("Cannot log in to {host} ({}). {hint}", last_line(why))
+    let text = format!("Cannot log in to {host} ({}). {hint}", last_line(why));
+    if why.contains("Permission denied") || why.contains("Host key verification failed") {
+        return NoAccess::Refused(text);
+    }
+    NoAccess::Absent(text)
 }
 
 /// Reads a password without echo. Returns `None` without a terminal.
@@ -293,7 +323,7 @@ impl Dialogue {
             }
             status.map_err(|error| error.to_string())
         });
-        let code = status.await?.code().unwrap_or(255);
+        let code = status.await?.code().unwrap_or(SSH_FAILED);
         if code == 0 && !self.output.stdout.has_begun {
             return Err("the login has ended without running the command".into());
         }
@@ -413,13 +443,13 @@ mod tests {
         for word in ["", "a b", "it's", "$(id) `id` \\ \" * ~ ; #", "two\nlines"] {
             assert_eq!(block_on(Machine::local().run(&format!("printf %s {}", quote(word)), 60)).unwrap(), word);
         }
-        assert!(Machine::connect("-oProxyCommand").is_err_and(|why| why.contains("is not a machine")));
+        assert!(Machine::connect("-oProxyCommand").is_err_and(|why| String::from(why).contains("is not a machine")));
     }
 
     #[test]
     fn a_refused_login_has_the_way_out_for_its_user() {
-        assert!(login_failure("n2", "Permission denied").contains("USER@HOST"));
-        assert!(login_failure("anna@n2", "Permission denied").contains("ssh-copy-id anna@n2"));
+        assert!(String::from(login_failure("n2", "Permission denied")).contains("USER@HOST"));
+        assert!(String::from(login_failure("anna@n2", "Permission denied")).contains("ssh-copy-id anna@n2"));
     }
 
     #[test]

@@ -112,7 +112,7 @@ impl RollingCommand {
     fn turns(&self) -> Result<Vec<Turn>, Failure> {
         let own: Status = Client::new(None).report()?;
         let hosts = if self.hosts.is_empty() { other_nodes() } else { Ok(self.hosts.clone()) };
-        let machines = hosts.and_then(|hosts| hosts.iter().map(|host| Machine::connect(host)).collect());
+        let machines = hosts.and_then(|hosts| hosts.iter().map(|host| Ok(Machine::connect(host)?)).collect());
         let mut machines: Vec<Machine> = machines.map_err(|why| (Exit::No, why))?;
         machines.extend(self.hosts.is_empty().then(Machine::local));
         let mut turns = Vec::<Turn>::new();
@@ -218,7 +218,9 @@ impl RollingCommand {
     fn await_health(&self, turn: &Turn, ended: Option<u32>) -> Result<Status, Failure> {
         let (mut wait, mut since) = (Wait::new(&turn.status.node_name, self.timeout), None);
         loop {
-            let answer = block_on(turn.machine.log_in()).and_then(|_| ask::<Status>(&turn.machine, "status"));
+            let answer = block_on(turn.machine.log_in())
+                .map_err(String::from)
+                .and_then(|_| ask::<Status>(&turn.machine, "status"));
             let why = match answer {
                 Ok(status) if Some(status.incarnation) == ended => "it has not gone down yet".into(),
                 Ok(status) => match trouble(&status).or_else(|| missing_mount(turn, &status)) {

@@ -117,7 +117,10 @@ impl ReportCommand {
         // One after the other, since each may ask for a password.
         for host in hosts.unwrap_or_default() {
             print_error(format_args!("Logging in to {host}."));
-            Machine::connect(&host).map(|machine| machines.push(machine)).unwrap_or_else(|why| missing.push(why));
+            match Machine::connect(&host) {
+                Ok(machine) => machines.push(machine),
+                Err(why) => missing.push(why.into()),
+            }
         }
         missing.iter().for_each(print_error);
         print_error("Collecting.");

@@ -6,7 +6,7 @@ use super::amend::node_of;
 use super::source::Source;
 use super::step::{Action, Plan};
 use super::survey::{self, Survey};
-use crate::cli::remote::{Machine, quote};
+use crate::cli::remote::{Machine, NoAccess, quote};
 use crate::cli::tasks;
 use crate::config::service::{Kind, Service};
 use crate::config::{Cluster, Node};
@@ -31,7 +31,7 @@ impl Hosts {
         };
         let others: Vec<String> = given.iter().filter(|host| !is_own(host)).cloned().collect();
         let mut hosts = Hosts { links: vec![Machine::local()], surveys: vec![own] };
-        hosts.add(&others).into_iter().for_each(|why| plan.refuse(why));
+        hosts.add(&others).into_iter().for_each(|why| plan.refuse(why.into()));
         Ok(hosts)
     }
 
@@ -45,11 +45,14 @@ impl Hosts {
             hosts.push(source.login(node));
         }
         hosts.retain(|host| !given.contains(host));
-        for why in self.add(&hosts) {
-            if self.surveys.iter().any(|machine| machine.has("member")) {
-                plan.warn(format!("{why} It is left out: run `quorate setup` again when it is back."));
-            } else {
-                plan.refuse(why);
+        let failures = self.add(&hosts);
+        let is_running = self.surveys.iter().any(|machine| machine.has("member"));
+        for failure in failures {
+            match failure {
+                NoAccess::Absent(why) if is_running => {
+                    plan.warn(format!("{why} It is left out: run `quorate setup` again when it is back."));
+                }
+                failure => plan.refuse(failure.into()),
             }
         }
     }
@@ -169,7 +172,7 @@ impl Hosts {
     }
 
     /// Returns why machines could not be added.
-    fn add(&mut self, hosts: &[String]) -> Vec<String> {
+    fn add(&mut self, hosts: &[String]) -> Vec<NoAccess> {
         let (mut links, mut failures) = (Vec::new(), Vec::new());
         // One after the other, since each may ask for a password.
         for host in hosts {
@@ -180,8 +183,11 @@ impl Hosts {
         }
         let outcomes = tasks::all(links.iter().map(survey::everything));
         for (link, outcome) in links.into_iter().zip(outcomes) {
-            let output = outcome.map_err(|why| cannot_survey(link.name(), &why));
-            failures.extend(output.and_then(|output| self.push(link, &output)).err());
+            match outcome {
+                Ok(output) => failures.extend(self.push(link, &output).map_err(NoAccess::Refused).err()),
+                // A machine that hangs is as good as off.
+                Err(why) => failures.push(NoAccess::Absent(cannot_survey(link.name(), &why))),
+            }
         }
         failures
     }

@@ -117,7 +117,8 @@ fn await_reboot(at: usize, hosts: &Hosts, report: &Report) -> Result<(), String>
     report.print(&format!("    waiting for {}", machine.name()));
     let script = "quorate stats >/dev/null && cat /proc/sys/kernel/random/boot_id";
     loop {
-        let why = match smol::block_on(link.log_in()).and_then(|_| smol::block_on(link.run(script, 60))) {
+        let login = smol::block_on(link.log_in()).map_err(String::from);
+        let why = match login.and_then(|_| smol::block_on(link.run(script, 60))) {
             Ok(boot) if !boot.contains(machine.one("boot")) => return Ok(()),
             Ok(_) => "It has not gone down.".into(),
             Err(why) => why,

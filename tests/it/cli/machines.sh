@@ -4,12 +4,13 @@
 set -e
 mount -t tmpfs none /run
 [ ! -d /boot ] || mount -t tmpfs none /boot
-mkdir bin /run/dev /run/lib /run/lib/quorate
+mkdir bin /run/quorate /run/dev /run/lib /run/lib/quorate
 truncate -s 160M sdb
 truncate -s 4M sdc
 ln -s "$PWD/sdb" "$PWD/sdc" /run/dev
 cp -a /dev/null /dev/zero /dev/urandom /run/dev
 for disk in sdb sdc; do
+	ln -s $disk wwid:naa.$disk
 	mkdir -p block/$disk/device
 	echo naa.$disk >block/$disk/device/wwid
 	echo FILE >block/$disk/device/model
@@ -18,7 +19,7 @@ done
 
 ln -s "$1" bin/quorate
 # lsblk refuses files.
-for program in lsblk systemctl udevadm modprobe nft; do ln -s /bin/true bin/$program; done
+for program in lsblk systemctl systemd-detect-virt udevadm modprobe nft; do ln -s /bin/true bin/$program; done
 printf '#!/bin/sh\n! grep -s . /etc/quorate/full\n' >/run/lib/quorate/refresh-initramfs
 chmod +x /run/lib/quorate/refresh-initramfs
 mount -t overlay none -o lowerdir=/run/lib:/usr/lib /usr/lib
@@ -32,7 +33,7 @@ for n in 1 2 3; do
 	# A router that ignores pings.
 	ip -n n$n route add default via 10.0.0.254
 	ip -n n$n neighbour add 10.0.0.254 lladdr 02:00:00:00:00:fe dev eth0
-	mkdir -p n$n/quorate n$n-card/device
+	mkdir -p n$n/quorate n$n-run n$n-card/device
 	ip netns exec n$n cat /sys/class/net/eth0/address >n$n-card/address
 	cp -a /etc/alternatives /etc/ld.so.cache /etc/mke2fs.conf n$n
 	printf '10.0.0.%s n%s\n' 1 1 2 2 3 3 >n$n/hosts
@@ -53,6 +54,7 @@ exec nsenter -t $PPID -m ip netns exec "\$1" unshare -u sh -ec '
 	mount --bind "$PWD/\$0-card" /sys/class/net/eth0
 	[ ! -d /sys/class/watchdog ] || mount -t tmpfs none /sys/class/watchdog
 	mount --bind /run/dev /dev
+	mount --bind "$PWD/\$0-run" /run/quorate
 	mount --bind "$PWD/\$0" /etc
 	[ ! -e /etc/login ] || . /etc/login
 	exec sh -c "\$1"' "\$@"

@@ -1,5 +1,5 @@
-//! `quorate setup` with its real scripts, on machines that are namespaces and disks that are files. No agent starts
-//! here: the VMs test that.
+//! `quorate setup` with its real scripts, on machines that are namespaces and disks that are files. Setup starts no
+//! agent here: the VMs test that.
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use crate::support::dir::TestDir;
 use crate::support::namespace::inside;
+use crate::support::process::{Agent, wait_until};
 
 const SETUP: &str = "setup n1 n2 n3 --service web:/srv/web --no-lvm --start later";
 
@@ -43,9 +44,59 @@ impl Machines {
         output
     }
 
+    /// Copies /etc/template to its place and runs setup, as a playbook does.
+    fn play(&self, code: u8, texts: &[&str]) -> String {
+        self.run("n1", "cp -p /etc/template /etc/quorate/cluster.toml");
+        self.expect("setup --start later --yes", code, texts)
+    }
+
     fn file(&self, host: &str) -> Option<String> {
         fs::read_to_string(self.0.0.join(host).join("quorate/cluster.toml")).ok()
     }
+}
+
+/// Two machines that setup has made a cluster, with emulated agents.
+struct Running {
+    // The agents end before their files are removed.
+    _agents: Vec<Agent>,
+    machines: Machines,
+}
+
+impl Running {
+    /// `more` is appended to the file that setup proposes. The result is also in /etc/template.
+    fn new(test: &str, more: &str) -> Option<Running> {
+        let machines = Machines::new(test)?;
+        machines.expect("config new n2 --no-file-system --yes -o /etc/template", 0, &[]);
+        let timing = "[timing]\nmax_pause_ms = 7000\njoin_wait_ms = 10000";
+        machines.run("n1", &format!("echo '{timing}\n{more}' >>/etc/template"));
+        machines.play(0, &[]);
+        let start = |id: u8| {
+            let agent = format!("quorate agent --die-with-parent --config /etc/quorate/config --emulate . --node {id}");
+            let script = format!("while {agent}; do until rm /etc/start 2>/dev/null; do sleep .1; done; done");
+            Agent::start(Command::new(machines.0.0.join("bin/ssh")).args([format!("n{id}"), script]))
+        };
+        let _agents = vec![start(1), start(2)];
+        for host in ["n1", "n2"] {
+            machines.run(host, "quorate wait --active --timeout 60");
+            wait_until("the cluster is healthy", || machines.run(host, "quorate check; :").contains("all nodes are"));
+        }
+        Some(Running { _agents, machines })
+    }
+}
+
+#[test]
+fn only_a_node_that_does_not_answer_is_left_out() {
+    let Some(Running { machines, .. }) = &Running::new("only_a_node_that_does_not_answer", "") else { return };
+    let login = |script: &str| fs::write(machines.0.0.join("n2/login"), script).unwrap();
+    login("echo No route to host >&2; exit 255");
+    machines.play(0, &["It is left out"]);
+    login("echo Permission denied >&2; exit 255");
+    machines.play(1, &["Cannot log in to n2"]);
+    login("echo This account is currently not available.; exit 1");
+    machines.play(1, &["The login to n2 runs no commands"]);
+    login("case $1 in *sudo*) echo sudo: you must have a tty >&2; exit 1; esac; PATH=/etc:$PATH");
+    machines.run("n1", r"printf '#!/bin/sh\necho 1000\n' >n2/id; chmod +x n2/id");
+    machines.play(1, &["Cannot become root on n2", "!requiretty"]);
 }
 
 #[test]

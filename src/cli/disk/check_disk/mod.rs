@@ -49,7 +49,8 @@ impl CheckDiskCommand {
     /// Runs the command on the standard streams.
     pub fn run(self) -> Exit {
         // A mistyped device is reported before ssh asks for a password.
-        let other = common_name(&self.device).and_then(|_| Machine::connect(&self.with).map_err(|why| (Exit::No, why)));
+        let other =
+            common_name(&self.device).and_then(|_| Machine::connect(&self.with).map_err(|why| (Exit::No, why.into())));
         match other.and_then(|other| check(&self.device, &other, self.force)) {
             Ok(report) => {
                 let mut json = String::new();
