@@ -8,6 +8,7 @@ use argh::{ArgsInfo, FromArgValue, FromArgs};
 use serde::de::DeserializeOwned;
 use smol::block_on;
 
+use super::config::running;
 use super::remote::{Machine, quote};
 use super::report::other_nodes;
 use super::term::{Wait, confirm, finish, print_text};
@@ -111,10 +112,17 @@ impl RollingCommand {
     /// Logs in to the machines, one after the other, since each may ask for a password.
     fn turns(&self) -> Result<Vec<Turn>, Failure> {
         let own: Status = Client::new(None).report()?;
-        let hosts = if self.hosts.is_empty() { other_nodes() } else { Ok(self.hosts.clone()) };
-        let machines = hosts.and_then(|hosts| hosts.iter().map(|host| Ok(Machine::connect(host)?)).collect());
-        let mut machines: Vec<Machine> = machines.map_err(|why| (Exit::No, why))?;
-        machines.extend(self.hosts.is_empty().then(Machine::local));
+        let mut hosts = self.hosts.clone();
+        if hosts.is_empty() {
+            hosts = other_nodes(&*running::fetch(Client::new(None), None)?);
+        }
+        let mut machines = Vec::new();
+        for host in &hosts {
+            machines.push(Machine::connect(host).map_err(|why| (Exit::No, why.into()))?);
+        }
+        if self.hosts.is_empty() {
+            machines.push(Machine::local());
+        }
         let mut turns = Vec::<Turn>::new();
         for machine in machines {
             let status: Status = ask(&machine, "status").map_err(|why| (Exit::No, why))?;

@@ -77,7 +77,7 @@ impl Apply {
         print_text(format_args!("{}: version {}, {nodes}, {votes} expected", path.display(), cluster.version));
         warn_of_mistakes(path, &loaded);
         let (mut services, mut lines) = (Vec::new(), String::new());
-        match running::fetch(agent, cluster) {
+        match running::fetch(agent, Some(cluster)) {
             Ok(running) => {
                 if let Some(why) = version_stands(&running, cluster, true) {
                     return Err((Exit::Config, format!("{}: {why}", path.display())));

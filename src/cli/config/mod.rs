@@ -13,7 +13,7 @@ mod load;
 pub(super) mod meta_data;
 mod password;
 mod preview;
-mod running;
+pub(super) mod running;
 mod services;
 mod warnings;
 mod xml;
@@ -237,7 +237,7 @@ impl Diff {
             ([old, new], false) => (load_and_warn(old)?.cluster, load_and_warn(new)?.cluster, new),
             ([new], true) => {
                 let after = load_and_warn(new)?.cluster;
-                (running::fetch(Client::new(self.socket.as_deref()), &after)?, after, new)
+                (running::fetch(Client::new(self.socket.as_deref()), Some(&after))?, after, new)
             }
             _ => return Err((Exit::Usage, "diff takes 2 files, or 1 and --running".into())),
         };

@@ -14,18 +14,20 @@ use crate::ui::query::SocketQuery;
 /// replaced by one that differs. A password is assumed to be unchanged.
 ///
 /// Fails with `Exit::Config` if this version cannot read the agent's configuration.
-pub(super) fn fetch(agent: Client<'_>, next: &Cluster) -> Result<Box<Cluster>, Failure> {
+pub fn fetch(agent: Client<'_>, next: Option<&Cluster>) -> Result<Box<Cluster>, Failure> {
     let reply = agent.query::<KeyIds>(SocketQuery::ConfigRunning)?;
     let unreadable = |why: String| (Exit::Config, format!("the agent's configuration: {why}"));
     let mut document = reply.text.parse::<DocumentMut>().map_err(|error| unreadable(error.message().into()))?;
     let ids = reply.into_value()?;
-    let known = [Some(next.key), next.previous_key, next.qdisk.as_ref().map(|qdisk| qdisk.signing_key)];
+    let keys_of =
+        |next: &Cluster| [Some(next.key), next.previous_key, next.qdisk.as_ref().map(|qdisk| qdisk.signing_key)];
+    let known = next.map(keys_of).unwrap_or_default();
     let key = |id: u32| {
         let key = known.into_iter().flatten().find(|key| Key::new(key).id() == id);
         key.map_or(format!("{id:08x}").repeat(8), |key| key.map(|byte| format!("{byte:02x}")).concat())
     };
     let any = Password { iterations: *ITERATIONS.start(), salt: [0; SALT_BYTES], hash: [1; 32] };
-    let password = next.console.login.as_ref().map_or(&any, |login| &login.password);
+    let password = next.and_then(|next| next.console.login.as_ref()).map_or(&any, |login| &login.password);
     for (table, name, secret) in [
         ("cluster", "key", Some(key(ids.key))),
         ("cluster", "previous_key", ids.previous_key.map(key)),

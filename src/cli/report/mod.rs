@@ -14,12 +14,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use argh::{ArgsInfo, FromArgs};
 
+use super::config::running;
 use super::remote::{Machine, quote};
 use super::setup::{SOURCE, Source};
 use super::tasks;
 use super::term::{finish, print_error, print_text};
-use crate::api::{Exit, Failure};
-use crate::config::blob;
+use crate::api::{Client, Exit, Failure};
+use crate::config::{Cluster, blob};
 use crate::drv::net::udp;
 use crate::drv::os::clock;
 use crate::ui::date::Date;
@@ -112,7 +113,11 @@ impl ReportCommand {
 
     /// Returns the findings, and why machines are missing.
     fn collect(&self) -> (Vec<Findings>, Vec<String>) {
-        let hosts = if self.hosts.is_empty() { other_nodes() } else { Ok(self.hosts.clone()) };
+        let hosts = if self.hosts.is_empty() {
+            known_cluster().map(|cluster| other_nodes(&cluster))
+        } else {
+            Ok(self.hosts.clone())
+        };
         let (mut machines, mut missing) = (vec![Machine::local()], Vec::from_iter(hosts.clone().err()));
         // One after the other, since each may ask for a password.
         for host in hosts.unwrap_or_default() {
@@ -135,14 +140,21 @@ impl ReportCommand {
     }
 }
 
-/// The `[USER@]HOST` of each node that is not this machine.
-pub(super) fn other_nodes() -> Result<Vec<String>, String> {
-    let bytes = fs::read(INSTALLED).map_err(|why| why.to_string());
-    let cluster = bytes.and_then(|bytes| blob::decode(&bytes).map_err(|why| why.to_string()));
-    let cluster = cluster.map_err(|why| format!("Cannot read {INSTALLED} ({why}). Name the other machines."))?;
+/// The `[USER@]HOST` of each node of a cluster that is not this machine.
+pub(super) fn other_nodes(cluster: &Cluster) -> Vec<String> {
     let source = Source(fs::read_to_string(SOURCE).unwrap_or_default());
     let others = cluster.nodes.iter().filter(|node| !node.addresses.iter().any(|address| udp::is_local(address.ip)));
-    Ok(others.map(|node| source.login(node)).collect())
+    others.map(|node| source.login(node)).collect()
+}
+
+/// The agent's configuration, or else the installed one, which may lack a node that was added since.
+fn known_cluster() -> Result<Box<Cluster>, String> {
+    if let Ok(running) = running::fetch(Client::new(None), None) {
+        return Ok(running);
+    }
+    let bytes = fs::read(INSTALLED).map_err(|why| why.to_string());
+    let cluster = bytes.and_then(|bytes| blob::decode(&bytes).map_err(|why| why.to_string()));
+    cluster.map(Box::new).map_err(|why| format!("Cannot read {INSTALLED} ({why}). Name the other machines."))
 }
 
 async fn examine(machine: &Machine) -> Findings {

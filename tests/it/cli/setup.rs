@@ -100,6 +100,15 @@ fn only_a_node_that_does_not_answer_is_left_out() {
 }
 
 #[test]
+fn rolling_and_report_take_the_nodes_from_the_agent() {
+    let Some(Running { machines, .. }) = &Running::new("the_nodes_from_the_agent", "") else { return };
+    machines.run("n1", "cd /etc/quorate; sed s/n2/n3/ cluster.toml | quorate config compile /dev/stdin -o config");
+    let plan = machines.run("n1", "quorate rolling restart --dry-run");
+    assert!(plan.starts_with("Restarts the agent on n2, n1,"), "{plan}");
+    machines.run("n1", "quorate report -o r.tgz && tar tf r.tgz | grep /n2/");
+}
+
+#[test]
 fn a_second_run_continues() {
     let Some(machines) = Machines::new("a_second_run_continues") else { return };
     let plan =
