@@ -12,7 +12,7 @@ use super::config::running;
 use super::remote::{Machine, quote};
 use super::report::other_nodes;
 use super::term::{Wait, confirm, finish, print_text};
-use crate::api::report::{Service, Services, Status};
+use crate::api::report::{Health, Reason, Service, Services, Status};
 use crate::api::{Client, Exit, Failure};
 use crate::health::Trouble;
 use crate::ui::messages::Count;
@@ -28,6 +28,8 @@ const REBOOT: &str = "systemd-run --on-active=1 --timer-property=AccuracySec=1ms
 const MOUNTS: &str = "findmnt --noheadings --list --types gfs2,ocfs2 --output TARGET || true";
 /// A node must stay healthy for this long. Its reports on standbys and peers take a moment to arrive.
 const STEADY: Duration = Duration::from_secs(2);
+/// The reasons that a new agent does not inherit. They may be why this command runs.
+const ENDED_BY_RESTART: [Trouble; 4] = [Trouble::RebootDue, Trouble::Locks, Trouble::Bug, Trouble::Selinux];
 
 /// Restart the agents or reboot the machines, one after the other. Waits for health in between, and stops at the first
 /// trouble. Exit code 1: refused or stopped; 7: a node was not back in time.
@@ -263,13 +265,35 @@ fn owned_by<'a>(services: &'a Services, node: &'a str) -> impl Iterator<Item = &
     services.services.iter().filter(move |service| service.owner.as_deref() == Some(node))
 }
 
-/// The first reason for bad health, also one that is still pending. A restart that is due is why this command runs.
+/// The first reason for bad health, also one that is still pending.
 fn trouble(status: &Status) -> Option<String> {
     let Some(health) = &status.health else { return Some("its agent is too old to report its health".into()) };
-    let mut reasons = health.reasons.iter().filter(|reason| reason.kind != Trouble::RebootDue.as_str());
+    let mut reasons = health.reasons.iter().filter(|reason| is_obstacle(reason));
     let first = reasons.next()?;
     Some(match reasons.count() {
         0 => first.text.clone(),
         more => format!("{} (and {})", first.text, Count(more, "other reason")),
     })
+}
+
+fn is_obstacle(reason: &Reason) -> bool {
+    let is_notice = reason.health == Health::Ok;
+    !is_notice && !ENDED_BY_RESTART.iter().any(|trouble| trouble.as_str() == reason.kind)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn neither_a_notice_nor_a_reason_that_a_restart_ends_is_an_obstacle() {
+        for (trouble, health, want) in [
+            (Trouble::NoWatchdog, Health::Ok, false),
+            (Trouble::Locks, Health::Degraded, false),
+            (Trouble::Standby, Health::Degraded, true),
+        ] {
+            let reason = Reason { kind: trouble.as_str().into(), health, pending: true, text: String::new() };
+            assert_eq!(is_obstacle(&reason), want, "{trouble:?}");
+        }
+    }
 }
