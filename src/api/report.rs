@@ -227,6 +227,9 @@ impl Services {
 pub struct Service {
     pub name: String,
     pub owner: Option<String>,
+    /// The node that would take it over.
+    #[serde(default)]
+    pub next: Option<String>,
     pub enabled: bool,
     pub frozen: bool,
     #[serde(default)]

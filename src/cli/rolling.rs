@@ -44,13 +44,13 @@ pub struct RollingCommand {
     #[allow(rustdoc::broken_intra_doc_links, reason = "this is the text of --help")]
     #[argh(positional, arg_name = "host")]
     hosts: Vec<String>,
-    /// a shell command to run as root on each machine before its turn
+    /// a shell command to run as root on each machine, after its services have moved
     #[argh(option)]
     before: Option<String>,
     /// seconds that each step may take (default 900)
     #[argh(option, default = "TIMEOUT_S")]
     timeout: u64,
-    /// only show the order
+    /// only show the plan
     #[argh(switch)]
     dry_run: bool,
     /// do not ask
@@ -71,6 +71,12 @@ struct Turn {
     status: Status,
     /// This command runs there.
     is_local: bool,
+}
+
+impl Turn {
+    fn services(&self) -> Result<Services, Failure> {
+        ask(&self.machine, "services").map_err(|why| (Exit::No, why))
+    }
 }
 
 impl RollingCommand {
@@ -95,6 +101,13 @@ impl RollingCommand {
             "{what} {}, in this order. Each node unmounts the shared storage, and its services move.",
             names.join(", ")
         ));
+        for name in &names {
+            for service in stranded(&services, name) {
+                print_text(format_args!(
+                    "Service {service} STAYS DOWN while {name} is away: no other node can run it."
+                ));
+            }
+        }
         if self.dry_run {
             return Ok(Exit::Ok);
         }
@@ -103,7 +116,7 @@ impl RollingCommand {
         }
         for (at, turn) in turns.iter().enumerate() {
             let rest = &names[at + 1..];
-            self.take_turn(turn, &names[..at], !rest.is_empty()).map_err(|(exit, why)| {
+            self.take_turn(turn, &names[..at], &services).map_err(|(exit, why)| {
                 let untouched = if rest.is_empty() { "none".into() } else { rest.join(", ") };
                 (exit, format!("Stopped at {}: {why}. Nodes that were not touched: {untouched}.", names[at]))
             })?;
@@ -159,18 +172,21 @@ impl RollingCommand {
         })
     }
 
-    /// `done`: the nodes that have had their turn.
-    fn take_turn(&self, turn: &Turn, done: &[&str], others_follow: bool) -> Result<(), Failure> {
+    /// `done`: the nodes that have had their turn. `planned`: the services as they were for the plan.
+    fn take_turn(&self, turn: &Turn, done: &[&str], planned: &Services) -> Result<(), Failure> {
         let (Turn { machine, status, .. }, started) = (turn, Instant::now());
         let name = &status.node_name;
+        // The time since the last turn may have brought trouble.
+        let mut before = self.await_health(turn, None)?;
+        // If the command breaks a service, that shows while this node can still run it.
+        let moved = self.move_services(turn, done, planned)?;
         if let Some(command) = &self.before {
             self.step(turn, "running the command", &format!("exec >&2; {command}"))?;
+            before = self.await_health(turn, None)?;
         }
-        // The command, or the time since the last turn, may have brought trouble.
-        let before = self.await_health(turn, None)?;
-        if others_follow {
-            self.move_services(turn, done)?;
-        }
+        self.await_successors(turn, planned)?;
+        // A service that was moved no longer fails back by itself.
+        let returning = moved.iter().filter(|service| service.failback);
         if self.action == Action::Restart {
             self.step(turn, "restarting the agent", "systemctl restart quorate.service")?;
             let after: Status = ask(machine, "status").map_err(|why| (Exit::No, why))?;
@@ -181,10 +197,16 @@ impl RollingCommand {
             self.step(turn, "rebooting", REBOOT)?;
             if turn.is_local {
                 print_text("This machine is the last. Run `quorate check` when it is back.");
+                for service in returning {
+                    print_text(format_args!("Then run `{}`.", move_command(service, name)));
+                }
                 return Ok(());
             }
         }
         let after = self.await_health(turn, Some(before.incarnation))?;
+        for service in returning {
+            self.step(turn, &format!("moving {} back", service.name), &(move_command(service, name) + " --yes"))?;
+        }
         let took_s = started.elapsed().as_secs();
         print_text(format_args!(
             "{name}: runs quorate {}, and the cluster is healthy, after {took_s} s",
@@ -207,21 +229,48 @@ impl RollingCommand {
         output.map(drop).map_err(|why| (Exit::No, format!("{doing} has failed: {}", why.trim_end_matches('.'))))
     }
 
-    /// Moves the node's services to nodes that have had their turn. The cluster might choose one that has not.
-    fn move_services(&self, turn: &Turn, done: &[&str]) -> Result<(), Failure> {
-        let services: Services = ask(&turn.machine, "services").map_err(|why| (Exit::No, why))?;
+    /// Moves the node's services to nodes that have had their turn, and sees them run there. The cluster might choose
+    /// a node that has not. Returns the services that have moved.
+    fn move_services(&self, turn: &Turn, done: &[&str], planned: &Services) -> Result<Vec<Service>, Failure> {
+        let name = &turn.status.node_name;
+        let services = turn.services()?;
         let mut loads: Vec<(usize, &str)> =
             done.iter().map(|name| (owned_by(&services, name).count(), *name)).collect();
-        for service in owned_by(&services, &turn.status.node_name).filter(|service| !service.failback) {
-            loads.sort_unstable();
-            let command = |to: &str| format!("quorate service move {} {}", quote(&service.name), quote(to));
-            let may_take = |to: &str| block_on(turn.machine.run(&(command(to) + " --dry-run"), ANSWER_S)).is_ok();
-            if let Some((load, to)) = loads.iter_mut().find(|(_, to)| may_take(to)) {
-                self.step(turn, &format!("moving {} to {to}", service.name), &(command(to) + " --yes"))?;
-                *load += 1;
+        let mut moved = Vec::new();
+        for service in owned_by(&services, name) {
+            // Such a service is on its way back to a node that has had its turn.
+            if service.failback && !owned_by(planned, name).any(|own| own.name == service.name) {
+                continue;
             }
+            loads.sort_unstable();
+            let may_take =
+                |to: &str| block_on(turn.machine.run(&(move_command(service, to) + " --dry-run"), ANSWER_S)).is_ok();
+            let Some((load, to)) = loads.iter_mut().find(|(_, to)| may_take(to)) else { continue };
+            self.step(turn, &format!("moving {} to {to}", service.name), &(move_command(service, to) + " --yes"))?;
+            *load += 1;
+            moved.push(service.clone());
         }
-        Ok(())
+        if moved.is_empty() {
+            return Ok(moved);
+        }
+        self.await_health(turn, None)?;
+        let now = turn.services()?;
+        if let Some(back) = owned_by(&now, name).find(|own| moved.iter().any(|service| service.name == own.name)) {
+            return Err((Exit::No, format!("service {} has come back; `quorate events` shows why", back.name)));
+        }
+        Ok(moved)
+    }
+
+    /// Waits until the node's turn would take no service down, except those that the plan has named.
+    fn await_successors(&self, turn: &Turn, planned: &Services) -> Result<(), Failure> {
+        let name = &turn.status.node_name;
+        let mut wait = Wait::new(name, self.timeout);
+        loop {
+            let services = turn.services()?;
+            let is_news = |service: &&str| !stranded(planned, name).any(|known| known == *service);
+            let Some(service) = stranded(&services, name).find(is_news) else { return Ok(()) };
+            wait.pause(&format!("no other node can run service {service}; see `quorate services`"))?;
+        }
     }
 
     /// Waits until the node finds the cluster healthy, in another incarnation than `ended`.
@@ -234,7 +283,7 @@ impl RollingCommand {
             let why = match answer {
                 Ok(status) if Some(status.incarnation) == ended => "it has not gone down yet".into(),
                 Ok(status) => match trouble(&status).or_else(|| missing_mount(turn, &status)) {
-                    None if ended.is_none() || since.get_or_insert_with(Instant::now).elapsed() >= STEADY => {
+                    None if since.get_or_insert_with(Instant::now).elapsed() >= STEADY => {
                         return Ok(status);
                     }
                     None => String::new(),
@@ -263,6 +312,16 @@ fn missing_mount(turn: &Turn, now: &Status) -> Option<String> {
 
 fn owned_by<'a>(services: &'a Services, node: &'a str) -> impl Iterator<Item = &'a Service> {
     services.services.iter().filter(move |service| service.owner.as_deref() == Some(node))
+}
+
+/// The names of a node's services that no other node could take over.
+fn stranded<'a>(services: &'a Services, node: &'a str) -> impl Iterator<Item = &'a str> {
+    let without_successor = owned_by(services, node).filter(|service| service.enabled && service.next.is_none());
+    without_successor.map(|service| service.name.as_str())
+}
+
+fn move_command(service: &Service, to: &str) -> String {
+    format!("quorate service move {} {}", quote(&service.name), quote(to))
 }
 
 /// The first reason for bad health, also one that is still pending.

@@ -5,6 +5,7 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::process::{Command, Stdio};
 
+use quorate::api::report::Services;
 use quorate::drv::EmuDisk;
 use quorate::scsi::target::Personality;
 use serde_json::Value;
@@ -106,6 +107,32 @@ fn rolling_and_report_take_the_nodes_from_the_agent() {
     let plan = machines.run("n1", "quorate rolling restart --dry-run");
     assert!(plan.starts_with("Restarts the agent on n2, n1,"), "{plan}");
     machines.run("n1", "quorate report -o r.tgz && tar tf r.tgz | grep /n2/");
+}
+
+#[test]
+fn rolling_names_outages_and_moves_services_before_its_command() {
+    let service = |name: &str, keys: &str, port: u16| {
+        format!("[[service]]\nname = \"{name}\"\n{keys}\nresource = [{{ kind = \"port\", port = {port} }}]\n")
+    };
+    let services = service("db", r#"nodes = ["n1", "n2"]"#, 8001)
+        + &service("web", "nodes = [\"n1\", \"n2\"]\nfailback = true", 8002)
+        + &service("bound", r#"nodes = ["n1"]"#, 8003);
+    let Some(Running { machines, .. }) = &Running::new("rolling_names_outages", &services) else { return };
+    let restart = "quorate leave --yes --to-restart && touch /etc/start && quorate wait --active";
+    machines.run("n1", &format!("rm bin/systemctl; echo '{restart}' >bin/systemctl; chmod +x bin/systemctl"));
+    let owners = |json: &str| {
+        let services: Services = serde_json::from_str(json).unwrap();
+        ["db", "web", "bound"].map(|name| services.named(name).unwrap().owner.clone().unwrap_or_default())
+    };
+    let now = || owners(&machines.run("n1", "quorate services --json"));
+    machines.run("n1", "quorate service move db n1 --yes");
+    wait_until("n1 has all services", || now() == ["n1", "n1", "n1"]);
+
+    let before = "quorate services --json >/etc/seen";
+    let output = machines.run("n1", &format!("quorate rolling restart --yes --timeout 60 --before '{before}'"));
+    assert!(output.matches("STAYS DOWN").count() == 1 && output.contains("bound STAYS DOWN while n1"), "{output}");
+    assert_eq!(owners(&machines.run("n1", "cat /etc/seen")), ["n2", "n2", "n1"]);
+    assert_eq!(now(), ["n2", "n1", "n1"]);
 }
 
 #[test]
