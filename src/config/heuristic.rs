@@ -41,7 +41,7 @@ impl Probe {
     }
 }
 
-/// The target, on one line of printable ASCII.
+/// The target, on one line of printable ASCII. A command is not shown, since it may contain a password.
 impl Display for Probe {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -49,21 +49,8 @@ impl Display for Probe {
             Probe::Tcp(address) => address.fmt(f),
             Probe::Link(name) => name.fmt(f),
             Probe::Disk(name) => name.fmt(f),
-            Probe::Program(argv) => Argv(argv).fmt(f),
-            Probe::Shell(line) => line.fmt(f),
+            Probe::Program(_) | Probe::Shell(_) => f.write_str("as configured"),
         }
-    }
-}
-
-/// Shows a program and its arguments with spaces in place of the NULs between them.
-pub struct Argv<'a>(pub &'a str);
-
-impl Display for Argv<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.split('\0').enumerate().try_for_each(|(index, word)| {
-            f.write_str(if index > 0 { " " } else { "" })?;
-            f.write_str(word)
-        })
     }
 }
 

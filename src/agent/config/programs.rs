@@ -94,8 +94,8 @@ fn check(running: &Cluster, next: &Cluster, dir: &Path) -> Result<(), Refusal> {
         if missing {
             let dir = dir.display();
             return Err(because(format_args!(
-                "qdisk.heuristic[{at}].target: `{probe}` is not allowed: this node does not already run it, and it is \
-                 not a file in {dir} that only root can write to. Install it there on every node, or boot all \
+                "qdisk.heuristic[{at}].target: this program is not allowed: this node does not already run it, and \
+                 it is not a file in {dir} that only root can write to. Install it there on every node, or boot all \
                  nodes with this configuration"
             )));
         }
@@ -246,7 +246,7 @@ mod tests {
             let refused = check(&running, &next, &dir);
             assert_eq!(refused.is_ok(), allowed, "{probe:?}: {refused:?}");
             if let Err(why) = refused {
-                assert!(why.starts_with("qdisk.heuristic[2].target: ") && why.contains(&probe.to_string()), "{why}");
+                assert!(why.starts_with("qdisk.heuristic[2].target: "), "{why}");
             }
         }
         allow(&dir, 0o777);

@@ -13,7 +13,6 @@ use super::storage::devices::emulated_path;
 use super::workload::mounts::Mounts;
 use super::workload::watcher::Watcher;
 use crate::base::limits::COMMAND_BYTES_MAX;
-use crate::config::heuristic::Argv;
 use crate::config::{self, Cluster};
 use crate::drv::mount::fstab;
 use crate::drv::os::{process, program};
@@ -175,7 +174,7 @@ impl Program {
                 self.start_ms = None;
                 self.child = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
                 self.output = Some(Output::new(pipe));
-                log::info!("starting workload {}", Argv(&self.argv));
+                log::info!("starting workload");
             }
             Err(error) => {
                 self.start_ms = Some(now_ms + RETRY_MS);

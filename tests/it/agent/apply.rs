@@ -46,7 +46,9 @@ fn programs_in_an_applied_configuration_are_not_run() {
     let next = |version, path: &str| Cluster { version, ..with_heuristic(&lab.cluster, program(path)) };
     let (code, printed) = apply(&lab, &next(2, &format!("/bin/touch\0{}", marker.display())), "5");
     assert!(
-        code == Some(5) && printed.contains("refused: qdisk.heuristic[1].target: ") && printed.contains("/bin/touch"),
+        code == Some(5)
+            && printed.contains("refused: qdisk.heuristic[1].target: ")
+            && printed.contains("is not allowed"),
         "{printed}"
     );
 
@@ -55,7 +57,7 @@ fn programs_in_an_applied_configuration_are_not_run() {
     assert!(code == Some(7) && printed.contains("It is still missing on my-vm2."), "{printed}");
     agents[1].wait_line("refused: qdisk.heuristic[1].target");
     let status = unwrapped(&lab.quorate(2, &["config", "status"]).1);
-    assert!(status.contains(": qdisk.heuristic[1].target: ") && status.contains("`/bin/true`"), "{status}");
+    assert!(status.contains(": qdisk.heuristic[1].target: ") && !status.contains("/bin/true"), "{status}");
     assert!(!marker.exists());
 }
 

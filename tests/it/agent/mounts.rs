@@ -101,7 +101,7 @@ fn mounts_are_made_in_their_order_before_the_workload_starts() {
     gate.agent.wait_line("mount /storage: mounting disk as tmpfs");
     gate.agent.wait_line("mount /storage: mounted in ");
     gate.agent.wait_line("mount /storage/logs: mounted in ");
-    gate.agent.wait_line("starting workload /bin/sh -c ");
+    gate.agent.wait_line("starting workload");
     gate.agent.wait_line("workload: ready");
     assert!(gate.wait_state("mounted")["took_ms"].is_u64());
 

@@ -161,12 +161,12 @@ fn heuristics_of_every_kind_survive_encoding() {
         (
             "kind = \"program\"\ntarget = \"/bin/check\"\narguments = [\"two words\", \"\"]",
             Probe::Program("/bin/check\0two words\0".try_into().unwrap()),
-            "/bin/check two words ",
+            "as configured",
         ),
         (
             "kind = \"program\"\ntarget = \"test -e /run/uplink\"\nshell = true",
             Probe::Shell("test -e /run/uplink".try_into().unwrap()),
-            "test -e /run/uplink",
+            "as configured",
         ),
     ] {
         let cluster = check(&five_node().replace("kind = \"ping\"\ntarget = \"10.0.0.254\"", table)).unwrap();
