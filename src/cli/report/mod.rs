@@ -64,7 +64,7 @@ const FILES: [(&str, &str); 13] = [
     ),
 ];
 
-/// Collect one archive from all nodes, for a bug report. Exit code 1: it lacks something.
+/// Collect one archive from all nodes, for a bug report. Exit code 1: no archive was written.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "report")]
 pub struct ReportCommand {
@@ -108,7 +108,10 @@ impl ReportCommand {
             path.display(),
             names.join(", ")
         ));
-        Ok(if missing.is_empty() { Exit::Ok } else { Exit::No })
+        if !missing.is_empty() {
+            print_text("The first lines of its timeline.txt say what is missing.");
+        }
+        Ok(Exit::Ok)
     }
 
     /// Returns the findings, and why machines are missing.

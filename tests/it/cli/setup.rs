@@ -352,7 +352,7 @@ fn a_report_has_all_nodes_that_answer_and_no_secret() {
         quorate config compile cluster.toml -o config"#,
     );
     fs::rename(machines.0.0.join("n3"), machines.0.0.join("off")).unwrap();
-    let listed = machines.run("n1", "quorate report -o r.tgz >&2; [ $? = 1 ] && stat -c %a r.tgz && tar tf r.tgz");
+    let listed = machines.run("n1", "quorate report -o r.tgz >&2 && stat -c %a r.tgz && tar tf r.tgz");
     for part in ["600\n", "/timeline.txt\n", "/n1/status.txt\n", "/n2/installed.toml\n"] {
         assert!(listed.contains(part), "{listed}");
     }
