@@ -19,7 +19,8 @@ impl Findings {
     /// A sentence for each thing that the reader must know to be missing.
     pub fn gaps(&self) -> impl Iterator<Item = String> {
         let name = &self.name;
-        let has_config = self.files.iter().any(|(file, text)| file.ends_with(".toml") && !text.trim().is_empty());
+        let has_text = |file: &&str| self.files.get(file).is_some_and(|text| !text.trim().is_empty());
+        let has_config = ["running.toml", "installed.toml"].iter().any(has_text);
         let lost = self.lost.iter().map(move |why| format!("{name} stopped answering at {why}."));
         lost.chain(
             (!has_config).then(|| format!("{name} has no readable configuration, so its secrets are not known.")),

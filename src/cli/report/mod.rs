@@ -36,7 +36,7 @@ const TIMEOUT_S: u64 = 2 * COMMAND_S;
 
 /// The files of each node, with the commands that make them. The kernel's command line may have the password of an
 /// iSCSI target, so no file has it.
-const FILES: [(&str, &str); 13] = [
+const FILES: [(&str, &str); 14] = [
     ("system.txt", "uname -a; cat /etc/os-release; uptime; systemctl --failed; journalctl --list-boots | tail"),
     (
         "versions.txt",
@@ -53,6 +53,8 @@ const FILES: [(&str, &str); 13] = [
     ("fences.json", "quorate fences --json"),
     ("running.toml", "quorate config show --running 2>/dev/null"),
     ("installed.toml", "quorate config show /etc/quorate/config 2>/dev/null"),
+    // The logs may still have its passwords.
+    ("previous.toml", "quorate config show /etc/quorate/cluster.toml~ 2>/dev/null"),
     ("network.txt", "ip -s address; ip route; ip neighbour"),
     ("disks.txt", "lsblk -o NAME,TYPE,SIZE,WWN,MODEL,STATE,MOUNTPOINT; iscsiadm -m session; multipath -ll"),
     ("journal.txt", "journalctl -q -t quorate -o short-unix -n 20000"),

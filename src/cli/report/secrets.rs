@@ -2,7 +2,8 @@
 //! agents and programs get their passwords as parameters and arguments, and may repeat them in any log.
 //!
 //! The configuration keeps only values that are plainly harmless. Logs would be useless without every word that is in
-//! some parameter, so they lose only the words that look like secrets.
+//! some parameter, so they lose only the words that look like secrets. Logs outlast configurations, so they also lose
+//! what they themselves call a password.
 
 use std::net::IpAddr;
 
@@ -17,6 +18,8 @@ const HIDDEN: &str = "(hidden)";
 /// Parts of names that announce a secret.
 const SECRET_NAMES: [&str; 11] =
     ["pass", "pw", "secret", "token", "key", "auth", "cred", "community", "psk", "pin", "chap"];
+/// The ends of names that announce a secret even in a log, which is full of reservation keys.
+const PASSWORD_NAMES: [&str; 4] = ["password", "passwd", "secret", "token"];
 const SWITCHES: [&str; 6] = ["true", "false", "yes", "no", "on", "off"];
 /// These part the words of command lines and URLs.
 const SEPARATORS: [char; 10] = [' ', '=', ':', '@', '/', ',', '&', '?', '"', '\''];
@@ -34,6 +37,11 @@ pub fn remove(all: &mut [Findings]) {
         secrets.visit_document_mut(&mut document);
         *text = document.to_string();
     }
+    for (_, text) in all.iter().flat_map(|node| &node.files).filter(|(file, _)| !file.ends_with(".toml")) {
+        secrets.words.extend(text.split([' ', '\n', '"', '\'', ',', '&']).filter_map(password_in).map(String::from));
+    }
+    secrets.words.sort_unstable();
+    secrets.words.dedup();
     for (file, text) in all.iter_mut().flat_map(|node| &mut node.files).filter(|(file, _)| !file.ends_with(".toml")) {
         *text = match serde_json::from_str(text).ok().filter(|_| file.ends_with(".json")) {
             Some(json) => format!("{}\n", secrets.without_in_json(json)),
@@ -44,6 +52,25 @@ pub fn remove(all: &mut [Findings]) {
 
 fn announces_secret(name: &str) -> bool {
     SECRET_NAMES.iter().any(|part| name.to_lowercase().contains(part))
+}
+
+/// The password in a word of a log, as in `--password=WORD` or `https://user:WORD@host`.
+fn password_in(word: &str) -> Option<&str> {
+    let password = match word.split_once("://") {
+        Some((_, rest)) => rest.split_once('@')?.0.split_once(':')?.1,
+        None => {
+            let (name, value) = word.split_once('=')?;
+            let name = name.to_lowercase();
+            if !PASSWORD_NAMES.iter().any(|ending| name.ends_with(ending)) {
+                return None;
+            }
+            value
+        }
+    };
+    if password.is_empty() || SWITCHES.contains(&password) {
+        return None;
+    }
+    Some(password)
 }
 
 /// The words to take out of logs.
@@ -85,7 +112,9 @@ impl Secrets {
         for word in text.split(SEPARATORS).filter(|word| !word.is_empty()) {
             let is_plain =
                 word.chars().all(|c| c.is_ascii_lowercase() || "._-".contains(c)) || word.parse::<f64>().is_ok();
-            let is_in_login = text.contains(&format!(":{word}@"));
+            // As in `USER:PASSWORD`, but not in `HOST:PORT`.
+            let ends_login = text.ends_with(&format!(":{word}")) && word.parse::<u16>().is_err();
+            let is_in_login = ends_login || text.contains(&format!(":{word}@"));
             if self.is_announced || is_in_login || (!is_plain && word.len() >= WORD_BYTES_MIN) {
                 self.words.push(word.into());
             }
@@ -148,7 +177,8 @@ mod tests {
     fn a_secret_of_one_node_is_hidden_in_all_files_of_all() {
         let config = r#"
             [[hook]]
-            arguments = ["postgres", "https://chat/services/T0KEN0123456", "-p", "horse", "--password=battery"]
+            arguments = ["postgres", "https://chat/services/T0KEN0123456", "-p", "horse",
+                "--password=battery", "u:zebra"]
             [[qdisk.heuristic]]
             target = "/bin/test -u admin -p staple"
             [[service]]
@@ -157,12 +187,17 @@ mod tests {
             parameters = ["datadir=/srv/db", "test_PASSWD=s\"3cr3t", "login=scott/T1ger99", "url=http://a:lion@b",
                 "passive=true", "key_bits=1798"]"#;
         let harmless = "1798505150.1 postgres services /srv/db true";
-        let log = format!("{harmless} s\"3cr3t /T0KEN0123 horse battery staple tr0ub T1ger99 a:lion@b");
+        let log = format!("{harmless} s\"3cr3t /T0KEN0123 horse battery staple tr0ub T1ger99 a:lion@b zebra");
+        // No configuration has these any more.
+        let log = log + " DB_PASSWORD=otter ftp://u:badger@h otter";
         let json = r#"{"text":"s\"3cr3t","quorate":true,"ms":1798}"#;
         let node = |file, text: &str| Findings { files: [(file, text.into())].into(), ..Findings::default() };
         let mut all = [node("a.txt", &log), node("b.toml", config), node("c.toml", "x = 'tr0ub"), node("d.json", json)];
         remove(&mut all);
-        let secrets = ["3cr3t", "T0KEN", "horse", "battery", "staple", "tr0ub", "4dor", "T1ger", "lion"];
+        let secrets = [
+            "3cr3t", "T0KEN", "horse", "battery", "staple", "tr0ub", "4dor", "T1ger", "lion", "zebra", "otter",
+            "badger",
+        ];
         for text in all.iter().flat_map(|node| node.files.values()) {
             assert!(secrets.iter().all(|it| !text.contains(it)), "{text}");
         }

@@ -349,8 +349,9 @@ fn a_report_has_all_nodes_that_answer_and_no_secret() {
     machines.run(
         "n2",
         r#"cd /etc/quorate; printf '[[hook]]\nprogram = "/bin/true"\narguments = ["s3cret-token"]\n' >>cluster.toml
-        quorate config compile cluster.toml -o config"#,
+        quorate config compile cluster.toml -o config; sed s/s3cret/f0rmer/ cluster.toml >cluster.toml~"#,
     );
+    machines.run("n1", "echo 'echo a program says f0rmer-token' >bin/journalctl; chmod +x bin/journalctl");
     fs::rename(machines.0.0.join("n3"), machines.0.0.join("off")).unwrap();
     let listed = machines.run("n1", "quorate report -o r.tgz >&2 && stat -c %a r.tgz && tar tf r.tgz");
     for part in ["600\n", "/timeline.txt\n", "/n1/status.txt\n", "/n2/installed.toml\n"] {
@@ -359,4 +360,5 @@ fn a_report_has_all_nodes_that_answer_and_no_secret() {
     let all = machines.run("n1", "! quorate report -o r.tgz && tar xOf r.tgz");
     assert!(all.contains("# MISSING: Cannot log in to n3") && all.contains("program = \"/bin/true\""), "{all}");
     assert!(!all.contains(&key[..64]) && !all.contains("s3cret"), "{all}");
+    assert!(all.contains("a program says (hidden)") && !all.contains("f0rmer"), "{all}");
 }
