@@ -247,6 +247,18 @@ pub struct Service {
 pub struct ConfigStatus {
     pub cluster: String,
     pub active: Stamp,
+    #[serde(default)]
+    pub staged: Option<Stamp>,
+    #[serde(default)]
+    pub refused: Option<Stamp>,
+}
+
+impl ConfigStatus {
+    /// The highest version that the agent has seen.
+    pub fn highest_version(&self) -> u32 {
+        let pending = self.staged.iter().chain(&self.refused);
+        pending.map(|stamp| stamp.version).fold(self.active.version, u32::max)
+    }
 }
 
 impl Report for ConfigStatus {

@@ -13,6 +13,8 @@
 
 use core::fmt;
 
+use sha2::{Digest, Sha256};
+
 use super::{CheckError, Cluster, check};
 use crate::base::CRC32C;
 use crate::base::limits::BLOB_BYTES_MAX;
@@ -25,6 +27,11 @@ pub const VERSION: u16 = 2;
 
 const HEAD: usize = 12;
 const TAIL: usize = 4;
+
+/// Tells blobs apart without revealing their keys. Unlike a stamp it covers every setting.
+pub fn fingerprint(blob: &[u8]) -> u64 {
+    Sha256::digest(blob).iter().take(size_of::<u64>()).fold(0, |number, byte| number << 8 | u64::from(*byte))
+}
 
 /// Why a blob is invalid.
 #[derive(Debug, Clone, PartialEq, Eq)]

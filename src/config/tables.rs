@@ -24,8 +24,8 @@ table! {
         /// Cluster id, part of every reservation key. Set it if two clusters share a target, since different names can
         /// yield the same id.
         id: ClusterId = ClusterId(defaults::cluster_id(&name)) => "derived from `name`, as cman did", 1..=u16::MAX;
-        /// Version of the configuration. Raise it with every change.
-        version: u32 = 1, 1..=u32::MAX;
+        /// Version of the configuration. `quorate setup` and `quorate config apply` count it; see "Versions".
+        version: u32 = 1, 1..=3_000_000_000;
         /// Secret key of the cluster, 64 hex digits: `head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \n'` generates
         /// one. Nodes drop frames signed with a different key, and anybody who has it can fence every node.
         key: [u8; 32];
@@ -186,8 +186,8 @@ table! {
         /// A check that takes longer is repeated, and has failed after three times this time. Keep it above
         /// `timing.io_timeout_ms` if the check touches a disk.
         check_timeout_ms: u32 = defaults::check_timeout_ms(&kind) => "by kind", 100..=3600000;
-        /// `agent`, `program`, `unit`: a program and its arguments. It exits with 0 if the daemon works. The start waits
-        /// for that, and each check runs it.
+        /// `agent`, `program`, `unit`: a program and its arguments. It exits with 0 if the daemon works. The start
+        /// waits for that, and each check runs it.
         check: Option<CheckCommand> = None => "none";
         /// `agent`, `program`: the exit code of `stop` says whether it has stopped. Its status is asked only on the
         /// owner, so no start by hand is noticed on another node.

@@ -96,7 +96,9 @@ pub fn answer(line: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::
         SocketQuery::IsActive(config) => activation(config, snapshot, out),
         SocketQuery::ConfigRunning => running_config(snapshot, out),
         // The agent's loop carries these out, and replies itself.
-        SocketQuery::ConfigPut(..) | SocketQuery::ConfigApply(_) => plain(out, |_| Ok(Failed)),
+        SocketQuery::ConfigEquals(_) | SocketQuery::ConfigPut(..) | SocketQuery::ConfigApply(_) => {
+            plain(out, |_| Ok(Failed))
+        }
         SocketQuery::Installed(_) | SocketQuery::SystemUp | SocketQuery::SystemDown => plain(out, |_| Ok(Failed)),
     }
 }

@@ -134,6 +134,11 @@ impl Configs {
         Ok(settings)
     }
 
+    /// The fingerprint of the active configuration, with the settings that wait for the next agent.
+    pub fn running_fingerprint(&self) -> u64 {
+        blob::fingerprint(&self.running.1)
+    }
+
     /// The staged configuration.
     pub fn next(&self) -> Option<&Cluster> {
         (self.next.0 != ConfigStamp::NONE).then_some(&*self.next_cluster)

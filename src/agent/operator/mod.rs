@@ -199,6 +199,8 @@ impl Desk<'_> {
     fn answer_client(&mut self, line: &str, out: &mut dyn Write) -> fmt::Result {
         let Source { now_ms, node, cluster, leaving, .. } = *self.source;
         let done = match SocketQuery::parse(line) {
+            SocketQuery::ConfigEquals(fingerprint) if fingerprint == self.configs.running_fingerprint() => Ok(()),
+            SocketQuery::ConfigEquals(_) => Err(because("another configuration is active")),
             SocketQuery::ConfigPut(offset, hex) => self.configs.put(now_ms, offset, hex),
             SocketQuery::ConfigApply(_) if leaving == Leaving::Gone => Err(because("this node has left the cluster")),
             SocketQuery::ConfigApply(is_off) => {

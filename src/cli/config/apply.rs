@@ -5,13 +5,14 @@ use std::time::{Duration, Instant};
 
 use argh::{ArgsInfo, FromArgs};
 
-use super::difference::{Changes, version_stands};
+use super::difference::Changes;
+use super::file::Loaded;
 use super::load::{load_and_warn, warn_of_mistakes};
 use super::preview::{affected, losses, preview};
 use super::services::approvals;
-use super::{disks, file, running};
+use super::{disks, file, running, version};
 use crate::api::reply::Activation;
-use crate::api::report::{Services, Status};
+use crate::api::report::{ConfigStatus, Services, Status};
 use crate::api::{Client, Exit, Failure, Reply, State};
 use crate::base::ConfigStamp;
 use crate::cli::control::service::DONE_WITHIN_S;
@@ -69,7 +70,10 @@ pub(super) struct Apply {
 impl Apply {
     pub(super) fn run(&self) -> Result<Exit, Failure> {
         let (path, agent) = (&self.file, Client::new(self.socket.as_deref()).within(ANSWER_WITHIN));
-        let loaded = load_and_warn(path)?;
+        let mut loaded = load_and_warn(path)?;
+        let written = loaded.cluster.version;
+        let Some(counted) = version::count(agent, path, &loaded)? else { return self.confirm_active(agent, &loaded) };
+        loaded.cluster.version = counted;
         let cluster = &loaded.cluster;
         let blob = file::encode(path, cluster)?;
         let votes = Count(cluster.expected_votes() as usize, "vote");
@@ -79,9 +83,6 @@ impl Apply {
         let (mut services, mut lines) = (Vec::new(), String::new());
         match running::fetch(agent, Some(cluster)) {
             Ok(running) => {
-                if let Some(why) = version_stands(&running, cluster, true) {
-                    return Err((Exit::Config, format!("{}: {why}", path.display())));
-                }
                 Changes::between(&running, cluster).print();
                 let present = if running.services.is_empty() { Services::default() } else { agent.report()? };
                 preview(&running, cluster, &present).iter().for_each(print_text);
@@ -120,10 +121,40 @@ impl Apply {
             confirm()?;
         }
         send(agent, &blob, &self.is_off.join(","))?;
-        match self.follow(Settings::from_cluster(cluster).stamp(), &lines)? {
+        if counted != written
+            && let Some(text) = &loaded.text
+            && let Err((_, why)) = version::write_back(path, text, counted)
+        {
+            print_error(format_args!("{why}. Write version = {counted} into it."));
+        }
+        self.await_effect(agent, Settings::from_cluster(cluster).stamp(), &lines, &services)
+    }
+
+    /// Ends a run whose contents are active already. An earlier run may have given up waiting for their effect.
+    fn confirm_active(&self, agent: Client<'_>, loaded: &Loaded) -> Result<Exit, Failure> {
+        let ConfigStatus { active, .. } = agent.report()?;
+        print_text("No differences from the running configuration.");
+        if loaded.cluster.version != active.version && !version::is_missing(loaded) {
+            print_text(format_args!("Before you make an image of this file, write version = {}.", active.version));
+        }
+        if self.dry_run {
+            return Ok(Exit::Ok);
+        }
+        self.await_effect(agent, ConfigStamp { version: active.version, digest: active.digest }, "", &[])
+    }
+
+    /// Waits for the configuration, for its disks, and for these services. `approvals`: see `follow`.
+    fn await_effect(
+        &self,
+        agent: Client<'_>,
+        config: ConfigStamp,
+        approvals: &str,
+        services: &[String],
+    ) -> Result<Exit, Failure> {
+        match self.follow(config, approvals)? {
             Exit::Ok => {
                 await_disks(agent, Wait::new("quorate config", self.timeout.unwrap_or(DONE_WITHIN_S)))?;
-                self.follow_services(&services)
+                self.follow_services(services)
             }
             exit => Ok(exit),
         }
@@ -164,7 +195,7 @@ impl Apply {
             }
         }
         let why = "the configuration is active, but not all services run as it says. To correct it or to go back, \
-                   apply one with a higher version.";
+                   apply another one.";
         failure.map_or(Ok(Exit::Ok), |(exit, _)| Err((exit, why.into())))
     }
 
@@ -198,7 +229,7 @@ impl Apply {
             }
             if now >= until {
                 print_error(
-                    "Gave up waiting. The agents continue as soon as they can, unless you apply a higher version. \
+                    "Gave up waiting. The agents continue as soon as they can, unless you apply another one. \
                      Until then, no node can begin to use a data disk that this one removes. \
                      `quorate config status` on each node shows what it waits for, or why it refuses.",
                 );

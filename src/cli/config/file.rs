@@ -26,6 +26,8 @@ const MODE: u32 = 0o600;
 pub struct Loaded {
     /// The configuration.
     pub cluster: Box<Cluster>,
+    /// The contents of the file, unless it is compiled.
+    pub text: Option<String>,
     /// Whether other users can access the file.
     pub open: bool,
     /// Valid settings that are probably not meant.
@@ -68,7 +70,10 @@ pub(super) fn load_with(path: &Path, needs_secret: bool) -> Result<Loaded, Failu
     let (bytes, mode) = read(path).map_err(FileError::Read).map_err(failed)?;
     let Review { cluster, warnings } = review(&bytes, needs_secret).map_err(failed)?;
     match cluster {
-        Ok(cluster) => Ok(Loaded { cluster, open: open_to_others(mode), warnings }),
+        Ok(cluster) => {
+            let text = if bytes.starts_with(&blob::MAGIC) { None } else { String::from_utf8(bytes).ok() };
+            Ok(Loaded { cluster, text, open: open_to_others(mode), warnings })
+        }
         Err(mistakes) => {
             let lines = listing(path, &mistakes, &warnings);
             if mistakes.len() + warnings.len() == 1 {

@@ -15,6 +15,7 @@ mod password;
 mod preview;
 pub(super) mod running;
 mod services;
+pub(super) mod version;
 mod warnings;
 mod xml;
 
@@ -236,8 +237,12 @@ impl Diff {
         let (before, after, path) = match (&self.files[..], self.running) {
             ([old, new], false) => (load_and_warn(old)?.cluster, load_and_warn(new)?.cluster, new),
             ([new], true) => {
-                let after = load_and_warn(new)?.cluster;
-                (running::fetch(Client::new(self.socket.as_deref()), Some(&after))?, after, new)
+                let mut after = load_and_warn(new)?;
+                let before = running::fetch(Client::new(self.socket.as_deref()), Some(&after.cluster))?;
+                if version::is_missing(&after) {
+                    after.cluster.version = before.version;
+                }
+                (before, after.cluster, new)
             }
             _ => return Err((Exit::Usage, "diff takes 2 files, or 1 and --running".into())),
         };

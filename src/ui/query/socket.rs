@@ -44,6 +44,8 @@ pub enum SocketQuery<'a> {
     EventsSince(u64),
     /// Is this configuration active here, and do its heuristics succeed? A `reply::Activation`.
     IsActive(ConfigStamp),
+    /// Has the active configuration this `blob::fingerprint`?
+    ConfigEquals(u64),
     /// A piece of a new configuration: its offset, and its bytes as hex digits.
     ConfigPut(usize, &'a str),
     /// The new configuration is complete: stage it. These nodes are off, as `change::removes_only` takes them.
@@ -138,6 +140,8 @@ impl<'a> SocketQuery<'a> {
                     SocketQuery::Answered(ms.parse().ok()?)
                 } else if let Some(number) = line.strip_prefix("events since ") {
                     SocketQuery::EventsSince(number.parse().ok()?)
+                } else if let Some(fingerprint) = line.strip_prefix("config equals ") {
+                    SocketQuery::ConfigEquals(fingerprint.parse().ok()?)
                 } else if let Some(asked) = line.strip_prefix("config status ") {
                     let (version, digest) = asked.split_once(' ')?;
                     let (version, digest) = (version.parse().ok()?, u32::from_str_radix(digest, 16).ok()?);
@@ -155,6 +159,8 @@ impl<'a> SocketQuery<'a> {
         match self {
             SocketQuery::Console(Query::Do(_) | Query::May(_)) | SocketQuery::Verdict(_) => true,
             SocketQuery::Forced(_) | SocketQuery::ConfigPut(..) | SocketQuery::ConfigApply(_) => true,
+            // It is a step of `config apply`, and its answer depends on the secrets.
+            SocketQuery::ConfigEquals(_) => true,
             SocketQuery::Installed(_) | SocketQuery::SystemUp | SocketQuery::SystemDown => true,
             SocketQuery::Console(_) | SocketQuery::MayMount | SocketQuery::Mount(_) | SocketQuery::DataDisks => false,
             SocketQuery::Reached(_) | SocketQuery::Fenced(..) | SocketQuery::Answered(_) | SocketQuery::Left => false,
@@ -191,6 +197,7 @@ impl Display for SocketQuery<'_> {
             SocketQuery::Left => f.write_str("leaving"),
             SocketQuery::EventsSince(number) => write!(f, "events since {number}"),
             SocketQuery::IsActive(config) => write!(f, "config status {} {:08x}", config.version, config.digest),
+            SocketQuery::ConfigEquals(fingerprint) => write!(f, "config equals {fingerprint}"),
             SocketQuery::ConfigPut(offset, hex) => write!(f, "config put {offset} {hex}"),
             SocketQuery::ConfigApply("") => f.write_str("config apply"),
             SocketQuery::ConfigApply(is_off) => write!(f, "config apply-without {is_off}"),
@@ -238,11 +245,12 @@ mod tests {
         "logout",
     ];
     /// Modifying queries other than operator requests.
-    const CHANGE: [&str; 7] = [
+    const CHANGE: [&str; 8] = [
         "installed 1.0.0",
         "system up",
         "system down",
         "config apply",
+        "config equals 7",
         "config put 0 00",
         "forced register /dev/sda",
         "may leave",

@@ -1,12 +1,15 @@
 //! Configurations that are applied to a running cluster of real agents: programs in them, heuristics, removed nodes,
 //! and the cluster key.
 
+use std::fs;
+
 use quorate::api::Client;
+use quorate::api::report::ConfigStatus;
 use quorate::cluster::Settings;
 use quorate::config::build::LAB_TIMING;
-use quorate::config::{Cluster, Heuristic, Probe};
+use quorate::config::{Cluster, Heuristic, Probe, show};
 
-use crate::support::lab::Lab;
+use crate::support::lab::{Lab, tolerate_stalls};
 use crate::support::text::unwrapped;
 
 fn with_heuristic(cluster: &Cluster, probe: Probe) -> Cluster {
@@ -155,4 +158,38 @@ fn a_member_checks_the_step_from_its_own_configuration() {
 
     Client::new(Some(&lab.socket(1))).command(format!("config apply {file}")).unwrap();
     agents[0].wait_line("refused: data[1].id");
+}
+
+#[test]
+fn config_apply_counts_the_version() {
+    let lab = Lab::new("versions", 1, tolerate_stalls);
+    let _agents = lab.start_all();
+    let (path, socket) = (lab.dir.join("next.toml"), lab.socket(1));
+    let mut shown = String::new();
+    show::toml(&lab.cluster, &mut shown).unwrap();
+    // No stamp covers a hook, and the agent does not show one that waits for its restart.
+    let text = |version: Option<u32>, hook: &str| {
+        let line = version.map_or(String::new(), |version| format!("version = {version}\n"));
+        let text = shown.replace(show::KEY_SET, &"07".repeat(32)).replace("version = 1\n", &line);
+        if hook.is_empty() { text } else { format!("{text}[[hook]]\nprogram = '/bin/{hook}'\n") }
+    };
+    for (written, hook, code, active, afterwards) in [
+        (Some(7), "", 0, 1, Some(7)),
+        (Some(1), "a", 0, 2, Some(2)),
+        (Some(1), "a", 0, 2, Some(1)),
+        (Some(1), "b", 5, 2, Some(1)),
+        (Some(2_999_999_999), "", 0, 3, Some(3)),
+        (Some(u32::MAX), "b", 5, 3, Some(u32::MAX)),
+        (None, "b", 0, 4, None),
+        (None, "b", 0, 4, None),
+        (None, "c", 0, 5, None),
+    ] {
+        fs::write(&path, text(written, hook)).unwrap();
+        let (got, out, err) = lab.quorate(1, &["config", "apply", "--yes", path.to_str().unwrap()]);
+        let status: ConfigStatus = Client::new(Some(&socket)).report().unwrap();
+        assert_eq!((got, status.active.version), (Some(code), active), "{written:?} {hook}: {out}{err}");
+        assert_eq!(fs::read_to_string(&path).unwrap(), text(afterwards, hook));
+    }
+    let (code, printed) = apply(&lab, &Cluster { version: 3_000_000_000, ..lab.cluster.clone() }, "60");
+    assert!(code == Some(5) && printed.contains("too few versions"), "{printed}");
 }

@@ -37,12 +37,16 @@ const DONE: &[u8] = b"quorate 2 0\n{\"text\":\"\",\"state\":\"done\"}\n";
 const WAITING: &[u8] = b"quorate 2 0\n{\"text\":\"not yet\",\"state\":\"waiting\"}\n";
 const LEFT: &[u8] = b"quorate 2 0\n{\"text\":\"\",\"state\":\"done\",\"value\":{\"exits\":false}}\n";
 
-/// The agent's reply to `config running`.
-fn running(toml: &str) -> &'static [u8] {
-    let mut answer = String::new();
-    with(&active(), &text::cluster(toml).unwrap(), |snapshot| answer::answer("config running", snapshot, &mut answer))
-        .unwrap();
-    answer.leak().as_bytes()
+/// The replies of an agent with this configuration to the questions that `config apply` asks first.
+fn running(toml: &str) -> Vec<&'static [u8]> {
+    let (mut status, cluster) = (active(), text::cluster(toml).unwrap());
+    status.config.version = cluster.version;
+    let reply = |line| {
+        let mut answer = String::new();
+        with(&status, &cluster, |snapshot| answer::answer(line, snapshot, &mut answer)).unwrap();
+        answer.leak().as_bytes()
+    };
+    ["config status json", "status json", "config equals 0", "config running"].map(reply).into()
 }
 
 /// Answers one request. Returns the path of the socket, and the thread that returns the request.
@@ -114,9 +118,9 @@ fn config_apply_shows_differences_before_it_asks() {
         std::fs::set_permissions(dir.join(name), PermissionsExt::from_mode(0o600)).unwrap();
     };
     write("next.toml", &new);
-    let (name, server) = serve("apply", running(&old));
+    let (name, server) = serve_all("apply", running(&old));
     let (code, out, err) = quorate_in(&dir, &["config", "apply", "next.toml", "--socket", &name]);
-    assert_eq!(server.join().unwrap(), "config running\n");
+    assert!(server.join().unwrap().ends_with("config running\n"));
     let reported = "next.toml: version 2, 5 nodes, 9 votes expected
 Differs from the running configuration:
 cluster.version: 1 -> 2
@@ -132,7 +136,7 @@ The running cluster switches to this configuration, and no node restarts.
     let key = &old[old.find("key = \"").unwrap() + 7..][..64];
     let other = new.replace(key, &format!("{}\"\nprevious_key = \"{key}", "ab".repeat(32)));
     write("key.toml", &other);
-    let (name, server) = serve("apply-key", running(&old));
+    let (name, server) = serve_all("apply-key", running(&old));
     let (code, out, _) = quorate_in(&dir, &["config", "apply", "key.toml", "--socket", &name]);
     server.join().unwrap();
     assert_eq!(code, Some(2));
@@ -151,7 +155,7 @@ The running cluster switches to this configuration, and no node restarts.
         (&only_key, other_key, true, true),
     ] {
         write("signed.toml", &text.replace(signing_key, key));
-        let (name, server) = serve("apply-signed", running(&old));
+        let (name, server) = serve_all("apply-signed", running(&old));
         let (_, out, _) = quorate_in(&dir, &["config", "apply", "signed.toml", "--socket", &name]);
         server.join().unwrap();
         assert_eq!(out.contains("\nqdisk.signing_key: (set) -> a new one\n"), signing_differs, "{out}");
@@ -160,14 +164,15 @@ The running cluster switches to this configuration, and no node restarts.
     // Dropping the previous key is announced before the question.
     for (text, warns) in [(&other, false), (&only_key, true)] {
         write("drop.toml", &text.replace("version = 2\n", "version = 3\n"));
-        let (name, server) = serve("apply-drop", running(&other));
+        let (name, server) = serve_all("apply-drop", running(&other));
         let (_, _, err) = quorate_in(&dir, &["config", "apply", "drop.toml", "--socket", &name]);
         server.join().unwrap();
         assert_eq!(err.starts_with("Dropping the previous key locks out"), warns, "{err}");
     }
     // The request is still sent to an agent of a different version whose output cannot be parsed.
-    let (name, server) =
-        serve("apply-odd", b"quorate 2 0\n{\"state\":\"done\",\"text\":\"new = 1\",\"value\":{\"key\":1}}");
+    let mut odd = running(&old);
+    *odd.last_mut().unwrap() = b"quorate 2 0\n{\"state\":\"done\",\"text\":\"new = 1\",\"value\":{\"key\":1}}";
+    let (name, server) = serve_all("apply-odd", odd);
     let (code, _, err) = quorate_in(&dir, &["config", "apply", "next.toml", "--socket", &name]);
     server.join().unwrap();
     assert!(code == Some(2) && err.starts_with("Cannot show the differences: the agent's configuration: "), "{err}");
