@@ -1,13 +1,11 @@
-//! Brings an existing configuration up to date: new nodes, new network interfaces, and its version.
+//! Brings an existing configuration up to date: new nodes, new network interfaces, and the names of disks.
 
 use super::options::SetupCommand;
 use super::propose::{Choices, resolve};
 use super::source::{SOURCE, Source};
 use super::step::Plan;
 use super::survey::{Survey, names, network};
-use crate::api::report::ConfigStatus;
 use crate::base::mac;
-use crate::cluster::Settings;
 use crate::config::device::lun_of;
 use crate::config::service::Kind;
 use crate::config::{Cluster, Node};
@@ -191,19 +189,4 @@ fn wwid_of(machine: &Survey, name: &str) -> Option<String> {
         (_, target) => target.into(),
     };
     resolve(machine, &path).ok()
-}
-
-/// Raises the version if a machine has other contents under the same one.
-pub(super) fn version(machines: &[Survey], source: &mut Source) {
-    let Ok(cluster) = source.cluster() else { return };
-    let stamp = Settings::from_cluster(&cluster).stamp();
-    let conflicts = |machine: &Survey| {
-        machine.installed().is_some_and(|installed| installed.version == cluster.version && installed != cluster)
-            || machine.running().is_some_and(|ConfigStatus { active, .. }| {
-                active.version == stamp.version && active.digest != stamp.digest
-            })
-    };
-    if machines.iter().any(conflicts) {
-        source.set("cluster", "version", cluster.version.saturating_add(1));
-    }
 }

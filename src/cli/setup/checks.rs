@@ -164,7 +164,7 @@ pub(super) fn has_other_key(machine: &Survey, cluster: &Cluster) -> bool {
     machine.installed().is_some_and(|theirs| theirs.key != cluster.key && Some(theirs.key) != cluster.previous_key)
 }
 
-/// Refuses machines of another cluster, and those that are ahead of the file. `cluster` is `None` if there is no file.
+/// Refuses machines of another cluster. `cluster` is `None` if there is no file.
 pub(super) fn ownership(machines: &[Survey], cluster: Option<&Cluster>, plan: &mut Plan) {
     const RELEASE: &str = "remove /etc/quorate/config there, build the initramfs again, and reboot";
     for machine in machines.iter().filter(|machine| machine.has("agent") || !machine.config.is_empty()) {
@@ -180,8 +180,7 @@ pub(super) fn ownership(machines: &[Survey], cluster: Option<&Cluster>, plan: &m
             ));
             continue;
         }
-        let stored = installed.as_ref().map(|theirs| (theirs.name.as_str(), theirs.version));
-        let stored = stored.or(machine.cluster_of_0_1().map(|theirs| (theirs, 0)));
+        let stored = installed.as_ref().map(|theirs| theirs.name.as_str()).or(machine.cluster_of_0_1());
         if machine.has("agent") != running.is_some() || machine.config.is_empty() != stored.is_none() {
             plan.refuse(format!(
                 "Cannot tell which cluster {name} belongs to. See `quorate status` and `quorate config show` there. If \
@@ -189,9 +188,9 @@ pub(super) fn ownership(machines: &[Survey], cluster: Option<&Cluster>, plan: &m
             ));
             continue;
         }
-        let claims = [running.as_ref().map(|running| (running.cluster.as_str(), running.active.version)), stored];
+        let claims = [running.as_ref().map(|running| running.cluster.as_str()), stored];
         let is_foreign = |theirs: &str| cluster.is_none_or(|cluster| cluster.name != theirs);
-        if let Some((theirs, _)) = claims.iter().flatten().find(|(theirs, _)| is_foreign(theirs)) {
+        if let Some(theirs) = claims.into_iter().flatten().find(|theirs| is_foreign(theirs)) {
             plan.refuse(format!(
                 "{name} already belongs to cluster {theirs}. To change or extend that cluster, run `quorate setup` on \
                  a node that has its file as {SOURCE}. To take {name} out of it, {RELEASE}."
@@ -199,15 +198,7 @@ pub(super) fn ownership(machines: &[Survey], cluster: Option<&Cluster>, plan: &m
             continue;
         }
         let Some(cluster) = cluster else { continue };
-        let of_source = machine.one("source-version").parse().unwrap_or(0);
-        let version = claims.iter().flatten().map(|(_, version)| *version).fold(of_source, u32::max);
-        if version > cluster.version {
-            plan.refuse(format!(
-                "{name} has version {version} of the configuration, and {SOURCE} here only version {}. Copy the newer \
-                 file here, and make your change in it.",
-                cluster.version
-            ));
-        } else if has_other_key(machine, cluster) {
+        if has_other_key(machine, cluster) {
             // With other disks it is another cluster of the same name.
             if machine.has("member") || installed.as_ref().is_some_and(|theirs| theirs.data != cluster.data) {
                 plan.refuse(format!(

@@ -7,6 +7,7 @@ mod amend;
 mod checks;
 mod dlm_guard;
 mod hosts;
+mod numbering;
 mod options;
 mod outages;
 mod plan;

@@ -12,7 +12,7 @@ use super::step::{Action, Format, Plan};
 use super::storage::Storage;
 use super::survey::{Survey, digest, names};
 use super::system::{self, append};
-use super::{dlm_guard, outages};
+use super::{dlm_guard, numbering, outages};
 use crate::cli::remote::quote;
 use crate::cluster::Settings;
 use crate::cluster::votes::{expected, quorum, votes_of};
@@ -40,6 +40,8 @@ pub enum Origin {
 pub struct Goal {
     /// The text of the configuration.
     pub source: Source,
+    /// The text that this machine keeps, if that lacks the version of `source`.
+    pub(super) own_source: Option<Source>,
     /// The configuration; `None` after a fatal problem.
     pub cluster: Option<Box<Cluster>>,
     pub(super) choices: Choices,
@@ -87,7 +89,8 @@ pub fn decide(options: &SetupCommand, machines: &[Survey], origin: &Origin, ask:
         Err(why) => plan.refuse(why),
         Ok(cluster) => {
             if options.output.is_none() {
-                Planner { options, machines, cluster: &cluster, source: &goal.source, storage }.plan(plan);
+                let own_source = goal.own_source.as_ref();
+                Planner { options, machines, cluster: &cluster, source: &goal.source, own_source, storage }.plan(plan);
             }
             goal.cluster = Some(cluster);
         }
@@ -102,12 +105,19 @@ fn amended(options: &SetupCommand, machines: &[Survey], mut source: Source, plan
     checks::ownership(machines, Some(&cluster), plan);
     let choices = amend::choices(options, &machines[0], &cluster, &mut source, plan);
     amend::nodes(options, machines, &cluster, &mut source, plan);
-    amend::version(machines, &mut source);
-    Goal { source, choices, ..Goal::default() }
+    let own_source = numbering::count(machines, &mut source, plan);
+    Goal { source, own_source, choices, ..Goal::default() }
 }
 
 fn lacks_fstab_line(choices: &Choices, machine: &Survey) -> bool {
     choices.gfs2.as_ref().is_some_and(|directory| machine.about("fstab", directory).is_empty())
+}
+
+/// The command that writes the file from standard input, unless the machine has this text.
+fn save(machine: &Survey, source: &Source) -> Option<String> {
+    let command =
+        "cd /etc/quorate; (umask 077; cat >cluster.new)\nsync cluster.new; mv -b cluster.new cluster.toml; sync .";
+    (!machine.one("source").starts_with(&digest(&source.0))).then(|| command.into())
 }
 
 /// Tells whether a machine needs something.
@@ -118,6 +128,7 @@ struct Planner<'a> {
     machines: &'a [Survey],
     cluster: &'a Cluster,
     source: &'a Source,
+    own_source: Option<&'a Source>,
     storage: Storage<'a>,
 }
 
@@ -136,7 +147,9 @@ impl Planner<'_> {
         self.check_disk(plan);
         system::adapt(self.machines, self.cluster, plan);
         self.routine(plan, |plan| {
-            plan.on_each(&self.machines[..1], &format!("Write {SOURCE}"), Action::SendSource, &|own| self.save(own));
+            plan.on_each(&self.machines[..1], &format!("Write {SOURCE}"), Action::SendOwnSource, &|own| {
+                save(own, self.own_source.unwrap_or(self.source))
+            });
         });
         plan.steps.extend(disk_steps);
         self.show_group(plan);
@@ -151,10 +164,11 @@ impl Planner<'_> {
             }
             self.apply(plan);
             plan.on_each(self.machines, "Copy the configuration", Action::SendSource, &|machine| {
-                self.save(machine).filter(|_| !machine.host.is_empty())
+                if machine.host.is_empty() { None } else { save(machine, self.source) }
             });
             for (text, late) in [("Build the initramfs", false), ("Prepare the start by systemd", true)] {
-                plan.on_each(self.machines, text, Action::Run, &|machine| {
+                let action = if self.own_source.is_some() { Action::SendSource } else { Action::Run };
+                plan.on_each(self.machines, text, action, &|machine| {
                     self.initramfs(machine).filter(|_| system::starts_late(machine) == late)
                 });
             }
@@ -289,12 +303,6 @@ impl Planner<'_> {
         }
     }
 
-    fn save(&self, machine: &Survey) -> Option<String> {
-        let command =
-            "cd /etc/quorate; (umask 077; cat >cluster.new)\nsync cluster.new; mv -b cluster.new cluster.toml; sync .";
-        (!machine.one("source").starts_with(&digest(&self.source.0))).then(|| command.into())
-    }
-
     fn allow(&self, machine: &Survey) -> Option<String> {
         let mut command = String::new();
         for service in self.cluster.services.iter() {
@@ -337,10 +345,8 @@ impl Planner<'_> {
         }
         let text = format!("Apply version {} to the running cluster", self.cluster.version);
         let is_off: String = self.options.is_off.iter().map(|node| format!(" --is-off {}", quote(node))).collect();
-        match at {
-            0 => plan.on(at, &text, Action::Run, format!("quorate config apply {SOURCE} --yes{is_off}")),
-            _ => plan.on(at, &text, Action::SendSource, format!("cat | quorate config apply /dev/stdin --yes{is_off}")),
-        }
+        // From a pipe the command takes the version as it is.
+        plan.on(at, &text, Action::SendSource, format!("cat | quorate config apply /dev/stdin --yes{is_off}"));
     }
 
     fn initramfs(&self, machine: &Survey) -> Option<String> {
@@ -353,7 +359,11 @@ impl Planner<'_> {
         }
         let has_new_settings = !command.is_empty();
         if machine.installed().as_deref() != Some(self.cluster) {
-            command += &format!("quorate config compile {SOURCE} -o /etc/quorate/config\n");
+            if machine.host.is_empty() && self.own_source.is_some() {
+                command += "cat | quorate config compile /dev/stdin -o /etc/quorate/config\n";
+            } else {
+                command += &format!("quorate config compile {SOURCE} -o /etc/quorate/config\n");
+            }
         }
         if has_new_settings {
             // The generator reads /etc/fstab once the machine has a configuration.

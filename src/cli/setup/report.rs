@@ -170,7 +170,7 @@ fn step_machines<'a>(step: &Step, machines: &'a [Survey]) -> Vec<&'a str> {
 pub fn script(step: &Step, machines: &[Survey]) -> String {
     let mut script = match &step.action {
         Action::Send(file) => format!("# Standard input: {file} of {}\n", machines[0].name()),
-        Action::SendSource => "# Standard input: the configuration\n".into(),
+        Action::SendSource | Action::SendOwnSource => "# Standard input: the configuration\n".into(),
         _ => String::new(),
     };
     let first = &step.commands[0].1;

@@ -50,6 +50,7 @@ fn commands(step: &Step, hosts: &Hosts, goal: &Goal) -> Result<(), String> {
     let input = match &step.action {
         Action::Send(path) => std::fs::read(path).map_err(|error| format!("{path}: {error}"))?,
         Action::SendSource => goal.source.0.clone().into_bytes(),
+        Action::SendOwnSource => goal.own_source.as_ref().unwrap_or(&goal.source).0.clone().into_bytes(),
         _ => Vec::new(),
     };
     let outcomes = tasks::all(step.commands.iter().map(async |(at, command)| {

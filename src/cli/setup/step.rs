@@ -33,6 +33,8 @@ pub enum Action {
     Send(String),
     /// They get the text of the configuration on standard input.
     SendSource,
+    /// They get the text that this machine keeps, which may lack the version.
+    SendOwnSource,
     /// `check-disk` runs on this disk within this process, which has the connection.
     CheckDisk(String),
     /// The command overwrites a disk. It runs only if a new survey of all machines still calls for it.

@@ -9,6 +9,7 @@ truncate -s 160M sdb
 truncate -s 4M sdc
 ln -s "$PWD/sdb" "$PWD/sdc" /run/dev
 cp -a /dev/null /dev/zero /dev/urandom /run/dev
+ln -s /proc/self/fd/0 /run/dev/stdin
 for disk in sdb sdc; do
 	ln -s $disk wwid:naa.$disk
 	mkdir -p block/$disk/device

@@ -136,6 +136,30 @@ fn rolling_names_outages_and_moves_services_before_its_command() {
 }
 
 #[test]
+fn a_playbook_can_be_repeated() {
+    let Some(Running { machines, .. }) = &Running::new("a_playbook_can_be_repeated", "") else { return };
+    let change = |pause_ms: u32| machines.run("n1", &format!("sed -i '/^max_pause/s/=.*/= {pause_ms}/' /etc/template"));
+    let is_kept = || machines.file("n1").unwrap() == machines.run("n1", "cat /etc/template");
+    change(7100);
+    machines.play(0, &["Apply version 2"]);
+    assert!(machines.file("n1").unwrap().contains("\nversion = 2\n"));
+    machines.play(0, &["Nothing is left to do"]);
+    assert!(is_kept());
+    change(7200);
+    machines.play(1, &["n2 has version 2", "delete its line `version`"]);
+
+    machines.run("n1", "sed -i /^version/d /etc/template");
+    for version in [3, 4] {
+        change(7000 + 100 * version);
+        machines.play(0, &[&format!("Apply version {version}")]);
+        machines.play(0, &["Nothing is left to do"]);
+        assert!(is_kept() && machines.file("n2").unwrap().contains(&format!("\nversion = {version}\n")));
+        machines.run("n1", "cd /etc/quorate; quorate config diff --running config");
+        machines.run("n1", "cd /etc/quorate; quorate config diff --running cluster.toml");
+    }
+}
+
+#[test]
 fn a_second_run_continues() {
     let Some(machines) = Machines::new("a_second_run_continues") else { return };
     let plan =

@@ -16,17 +16,18 @@ export function change(title, original, body, edit, options = () => []) {
     dialog.ask(body, "Show differences", async back => {
         const copy = structuredClone(original);
         const draft = await edit(copy.tables) ?? copy;
-        const { active, staged } = await query("config", "status");
+        const { active } = await query("config", "status");
         const { cluster = {} } = draft.tables ?? {};
-        const version = cluster.version ?? 1;
-        cluster.version = Math.max(version, staged?.version ?? active.version) + 1;
+        // Setup counts the version. It would refuse a stale file, of which the page only warns.
+        const isStale = cluster.version < active.version;
+        if (isStale) cluster.version = active.version;
         const file = await parse(draft.text, draft.tables);
 
         const { code, text } = await inspectDraft(["apply", "--dry-run"], file.text);
         if (code !== EXIT.ok && code !== EXIT.no) throw new Error(text);
         const { label, about, finish } = code === EXIT.ok ? LIVE : AT_BOOT;
         dialog.ask([
-            version < active.version && notice("warn", "This node's file is older than the active configuration",
+            isStale && notice("warn", "This node's file is older than the active configuration",
                 h("p", "Applying it takes back the changes that were made elsewhere.")),
             h("pre.output", text), about(),
         ], label, () => dialog.work(async log => {

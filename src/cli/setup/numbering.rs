@@ -1,0 +1,80 @@
+//! Counts the version of the file by what the machines have. `cli::config::version` has the rules for one agent.
+
+use super::source::{SOURCE, Source};
+use super::step::Plan;
+use super::survey::Survey;
+use crate::cli::config::version::{self, CHOSEN_MAX, STALE_HINT};
+use crate::cluster::Settings;
+use crate::config::Cluster;
+
+/// Gives `source` the version that the cluster is to have, and refuses a stale file. Returns the text that this machine
+/// keeps, if that lacks the version.
+pub(super) fn count(machines: &[Survey], source: &mut Source, plan: &mut Plan) -> Option<Source> {
+    let cluster = source.cluster().ok()?;
+    let written = cluster.version;
+    let nodes: Vec<&Survey> = machines.iter().filter(|machine| belongs_to(machine, &cluster)).collect();
+    let highest = nodes.iter().map(|machine| highest_version(machine)).max().unwrap_or(0);
+    let is_unchanged = is_in_place(&nodes, &Cluster { version: highest, ..*cluster });
+    let is_master = !version::is_in(&source.0);
+    if !is_master {
+        refuse_newer(&nodes, if is_unchanged { written.max(highest) } else { written }, plan);
+    }
+    let mut counted = if is_unchanged { highest } else { highest.saturating_add(1) };
+    // The quorum disk of a stopped cluster may know a version that no machine has installed.
+    if written > counted && !machines.iter().any(|machine| machine.has("member")) {
+        if written > CHOSEN_MAX {
+            plan.refuse(format!("{SOURCE}: version {written} leaves too few for later changes. Write {counted}."));
+        }
+        counted = written;
+    }
+    if counted == written && !is_master {
+        return None;
+    }
+    let numbered = Source(version::set(&source.0, counted));
+    let original = std::mem::replace(source, numbered);
+    if is_master || counted == highest { Some(original) } else { None }
+}
+
+fn belongs_to(machine: &Survey, cluster: &Cluster) -> bool {
+    machine.installed().is_some_and(|installed| installed.name == cluster.name)
+        || machine.running().is_some_and(|running| running.cluster == cluster.name.as_str())
+}
+
+fn installed_version(machine: &Survey) -> u32 {
+    machine.installed().map_or(0, |installed| installed.version)
+}
+
+fn highest_version(machine: &Survey) -> u32 {
+    machine.running().map_or(0, |running| running.highest_version()).max(installed_version(machine))
+}
+
+/// Whether a machine has installed this configuration, and none has other contents under its version or on their way.
+/// An agent's stamp alone proves nothing, since it does not cover every setting.
+fn is_in_place(nodes: &[&Survey], cluster: &Cluster) -> bool {
+    let stamp = Settings::from_cluster(cluster).stamp();
+    for running in nodes.iter().filter_map(|machine| machine.running()) {
+        let is_rival = running.active.version == stamp.version && running.active.digest != stamp.digest;
+        if is_rival || running.staged.is_some() {
+            return false;
+        }
+    }
+    let installed = nodes.iter().filter_map(|machine| machine.installed());
+    let of_version: Vec<_> = installed.filter(|installed| installed.version == cluster.version).collect();
+    !of_version.is_empty() && of_version.iter().all(|installed| **installed == *cluster)
+}
+
+/// Refuses the machines that are ahead of a file with this version.
+fn refuse_newer(nodes: &[&Survey], own: u32, plan: &mut Plan) {
+    for machine in nodes {
+        let active = machine.running().map_or(0, |running| running.active.version);
+        let of_source = machine.one("source-version").parse().unwrap_or(0);
+        let theirs = installed_version(machine).max(active).max(of_source);
+        if theirs > own {
+            plan.refuse(format!(
+                "{} has version {theirs} of the configuration, and {SOURCE} here only version {own}. Copy the newer \
+                 file here, and make your change in it. {STALE_HINT}.",
+                machine.name()
+            ));
+        }
+    }
+}
