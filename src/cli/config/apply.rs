@@ -1,6 +1,6 @@
 //! `quorate config apply`: sends a configuration to the local agent, and waits until the cluster has switched to it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use argh::{ArgsInfo, FromArgs};
@@ -13,7 +13,7 @@ use super::services::approvals;
 use super::{disks, file, running, version};
 use crate::api::reply::Activation;
 use crate::api::report::{ConfigStatus, Services, Status};
-use crate::api::{Client, Exit, Failure, Reply, State};
+use crate::api::{Client, Exit, Failure, Reply, State, socket};
 use crate::base::ConfigStamp;
 use crate::cli::control::service::DONE_WITHIN_S;
 use crate::cli::control::wait::await_disks;
@@ -32,6 +32,11 @@ const REFUSED_AFTER: Duration = Duration::from_secs(3);
 /// A large configuration takes a hundred requests, and one slow answer on a busy machine must not abort them.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 const TIMEOUT_S: u64 = 60;
+
+/// Whether `quorate setup` has made this machine a node.
+pub fn is_made_by_setup() -> bool {
+    Path::new("/etc/quorate/by-setup").exists()
+}
 
 /// Switch the running cluster to a configuration.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -53,6 +58,9 @@ pub(super) struct Apply {
     /// disk seems wrong
     #[argh(switch)]
     force: bool,
+    /// on a cluster that `setup` has made: change the running cluster only, and not what its nodes boot with
+    #[argh(switch)]
+    running_only: bool,
     /// a removed node whose machine you have switched off for good; can be repeated
     #[argh(option, arg_name = "node")]
     is_off: Vec<String>,
@@ -70,6 +78,7 @@ pub(super) struct Apply {
 impl Apply {
     pub(super) fn run(&self) -> Result<Exit, Failure> {
         let (path, agent) = (&self.file, Client::new(self.socket.as_deref()).within(ANSWER_WITHIN));
+        self.leave_to_setup()?;
         let mut loaded = load_and_warn(path)?;
         let written = loaded.cluster.version;
         let Some(counted) = version::count(agent, path, &loaded)? else { return self.confirm_active(agent, &loaded) };
@@ -128,6 +137,19 @@ impl Apply {
             print_error(format_args!("{why}. Write version = {counted} into it."));
         }
         self.await_effect(agent, Settings::from_cluster(cluster).stamp(), &lines, &services)
+    }
+
+    /// Refuses a change that would bypass setup, which also prepares each machine and its next boot.
+    fn leave_to_setup(&self) -> Result<(), Failure> {
+        let is_other_agent =
+            self.socket.as_deref().is_some_and(|name| socket::path(name) != socket::path(socket::NAME));
+        if self.running_only || self.dry_run || is_other_agent || !is_made_by_setup() {
+            return Ok(());
+        }
+        let why = "`quorate setup` has made this cluster. Make the change in /etc/quorate/cluster.toml, and run \
+                   `quorate setup`. In an emergency without ssh, --running-only changes the running cluster, but not \
+                   what its nodes boot with";
+        Err((Exit::Config, why.into()))
     }
 
     /// Ends a run whose contents are active already. An earlier run may have given up waiting for their effect.

@@ -34,6 +34,7 @@ use crate::api::{Client, Exit, Failure};
 use crate::config::show;
 use crate::ui::messages::Count;
 
+pub(super) use apply::is_made_by_setup;
 pub use difference::differences;
 pub use edit::edit;
 pub(super) use edit::set_value;

@@ -6,8 +6,10 @@ use super::options::{Options, code, refuse, waited};
 use crate::api::report::{Node, NodeState, Nodes};
 use crate::api::{Client, Exit};
 use crate::base::nearest::{Meant, nearest};
+use crate::cli::config::is_made_by_setup;
 use crate::cli::control::membership::{FENCED_WITHIN_S, FenceCommand, LeaveCommand};
 use crate::cli::control::{ask, wait};
+use crate::cli::setup::{SOURCE, SetupCommand, Start};
 use crate::ui::query::{CMAN_TOOL, Goal};
 
 const TOOL: &str = "cman_tool";
@@ -26,6 +28,7 @@ nodes              Show local record of cluster nodes
   -n <nodename>      Only show information for specific node
   -F <format>        Columns: id,name,type,addr,votes,exp,state
 version            Show the version, and that of the configuration
+  -r                 Apply /etc/quorate/cluster.toml with `quorate setup`
 expected, votes    Show the votes; the configuration changes them
 wait               Wait until the node is a member of a cluster
   -q                 Wait until the cluster is quorate
@@ -43,7 +46,7 @@ services           Show the lockspaces
 
 /// The hint for changing votes.
 const CONFIGURED: &str = "votes are part of the configuration, so that all nodes count the same; change them there \
-    and use `quorate config apply FILE` (docs/reference/configuration.md)";
+    and use `quorate setup` or `quorate config apply FILE` (docs/reference/configuration.md)";
 
 pub(super) fn run(socket: Option<&str>, args: &[&str]) -> ExitCode {
     let options = match Options::of(CMAN_TOOL, args) {
@@ -59,10 +62,7 @@ pub(super) fn run(socket: Option<&str>, args: &[&str]) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     match options.args[0] {
-        "version" if options.has('r') => refuse(
-            TOOL,
-            "a running cluster is reconfigured from a file: `quorate config apply FILE` (docs/guide/rhcs.md)",
-        ),
+        "version" if options.has('r') => reconfigure(socket),
         "expected" | "votes" if options.has('e') || options.has('v') => refuse(TOOL, CONFIGURED),
         "join" => refuse(TOOL, "a node joins by itself when its agent starts: boot it, or start `quorate agent`"),
         "debug" => refuse(TOOL, "there are no debug masks here; `quorate events` shows what happened"),
@@ -83,6 +83,23 @@ pub(super) fn run(socket: Option<&str>, args: &[&str]) -> ExitCode {
             (None, word) => ask(socket, &format!("{TOOL} {word}")),
         },
     }
+}
+
+/// Gives all nodes the file of this one, and starts no agent.
+fn reconfigure(socket: Option<&str>) -> ExitCode {
+    if socket.is_some() || !is_made_by_setup() {
+        return refuse(
+            TOOL,
+            "`quorate setup` has not made this cluster, so name its file: `quorate config apply FILE` \
+             (docs/guide/rhcs.md)",
+        );
+    }
+    // Without a running agent, setup might format disks, and nobody is asked here.
+    if let Err((_, why)) = Client::new(None).report::<Nodes>() {
+        return refuse(TOOL, why);
+    }
+    println!("Running `quorate setup` for {SOURCE}.");
+    code(SetupCommand { yes: true, start: Start::Later, ..SetupCommand::default() }.run())
 }
 
 /// Prints the agent's answer.

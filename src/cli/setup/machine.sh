@@ -109,7 +109,7 @@ fi
 
 lvm vgchange --help | awk '/setautoactivation/ { new = 1 } END { if (NR && !new) print "old-lvm" }'
 
-for setting in late-start no-watchdog; do
+for setting in late-start no-watchdog by-setup; do
 	[ ! -e /etc/quorate/$setting ] || fact "setting $setting"
 done
 if [ -e /sys/fs/selinux/enforce ]; then

@@ -33,10 +33,9 @@ use crate::api::Exit;
 use crate::api::{Client, Failure};
 use crate::drv::os::lock_file;
 use hosts::Hosts;
-use options::Start;
 use report::{Report, ask};
 
-pub use options::SetupCommand;
+pub use options::{SetupCommand, Start};
 pub use plan::{Goal, Origin, decide};
 pub(super) use ports::serve as serve_ports;
 pub use report::script;

@@ -346,7 +346,12 @@ impl Planner<'_> {
         let text = format!("Apply version {} to the running cluster", self.cluster.version);
         let is_off: String = self.options.is_off.iter().map(|node| format!(" --is-off {}", quote(node))).collect();
         // From a pipe the command takes the version as it is.
-        plan.on(at, &text, Action::SendSource, format!("cat | quorate config apply /dev/stdin --yes{is_off}"));
+        plan.on(
+            at,
+            &text,
+            Action::SendSource,
+            format!("cat | quorate config apply /dev/stdin --running-only --yes{is_off}"),
+        );
     }
 
     fn initramfs(&self, machine: &Survey) -> Option<String> {

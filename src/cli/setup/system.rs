@@ -49,9 +49,9 @@ pub(super) fn leaves_watchdog(machine: &Survey) -> bool {
     (machine.has("runs corosync") && machine.config.is_empty()) || machine.has("setting no-watchdog")
 }
 
-/// The commands that record these two choices, unless the machine has them.
+/// The commands that record these two choices, and that setup has made the node, unless the machine has them.
 pub(super) fn settings(machine: &Survey) -> String {
-    let chosen = [("late-start", starts_late(machine)), ("no-watchdog", leaves_watchdog(machine))];
+    let chosen = [("late-start", starts_late(machine)), ("no-watchdog", leaves_watchdog(machine)), ("by-setup", true)];
     let due = chosen.into_iter().filter(|(name, is_chosen)| *is_chosen && !machine.all("setting").contains(name));
     due.map(|(name, _)| format!("touch /etc/quorate/{name}\n")).collect()
 }

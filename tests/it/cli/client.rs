@@ -443,7 +443,7 @@ fn surplus_arguments_are_refused() {
         assert!(err.starts_with("cman_tool: surplus argument `3`"), "{command}: {err}");
     }
     let (_, _, err) = quorate(&["cman_tool", "expected", "3"]);
-    assert!(err.contains("quorate config apply"), "{err}");
+    assert!(unwrapped(&err).contains("quorate config apply"), "{err}");
 }
 
 /// The agent carries out a kill and a leave, and its answer is printed.

@@ -160,6 +160,23 @@ fn a_playbook_can_be_repeated() {
 }
 
 #[test]
+fn a_cluster_that_setup_has_made_is_changed_through_setup() {
+    let Some(Running { machines, .. }) = &Running::new("changed_through_setup", "") else { return };
+    let change = |pause_ms: u32| {
+        machines.run("n2", &format!("sed -i '/^max_pause/s/=.*/= {pause_ms}/' /etc/quorate/cluster.toml"));
+    };
+    let apply = "quorate config apply /etc/quorate/cluster.toml --yes";
+    let is_installed = "quorate config diff --running /etc/quorate/config";
+    change(7100);
+    assert!(machines.run("n2", &format!("{apply} 2>&1; [ $? = 5 ]")).contains("`quorate setup`"));
+    machines.run("n2", &format!("{apply} --dry-run && {is_installed}"));
+    machines.run("n2", &format!("{apply} --running-only && ! {is_installed}"));
+    change(7200);
+    machines.run("n2", "quorate cman_tool version -r");
+    machines.run("n1", &format!("{is_installed} && quorate config show --running | grep 'max_pause_ms = 7200'"));
+}
+
+#[test]
 fn a_second_run_continues() {
     let Some(machines) = Machines::new("a_second_run_continues") else { return };
     let plan =

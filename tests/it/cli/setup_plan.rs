@@ -59,7 +59,7 @@ impl World {
                  * +volume sdb-part2 7000000000 gfs2 my-cluster:storage",
             ),
             ("installed", _) => {
-                self.change_all("saved; formatted; * +fstab /storage gfs2");
+                self.change_all("saved; formatted; * +fstab /storage gfs2; * +setting by-setup");
                 let (Goal { source, cluster, .. }, plan) = self.decide("");
                 let guard = plan.steps.iter().find(|step| step.text.contains("DLM")).unwrap();
                 let table = guard.commands[0].1.split('\'').nth(1).unwrap();
