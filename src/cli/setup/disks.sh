@@ -72,15 +72,21 @@ for dir in /sys/block/*; do
 		continue
 	fi
 	dd if="$device" iflag=nocache count=0 status=none
-	contents "$disk" 0 $(($(cat "$dir/size") * 512))
-	partx -gro NR,START,SECTORS,NAME "$device" |
-		while read -r number start sectors name; do
-			contents "$disk-part$number" $((start * 512)) $((sectors * 512))
-			fact "partition $disk-part$number $name"
-			grep -qsx "$start" "$dir/$disk$number/start" \
-				"$dir/${disk}p$number/start" || fact "outdated $disk"
-		done
+	volumes=$(
+		contents "$disk" 0 $(($(cat "$dir/size") * 512))
+		partx -gro NR,START,SECTORS,NAME "$device" |
+			while read -r number start sectors name; do
+				contents "$disk-part$number" $((start * 512)) $((sectors * 512))
+				fact "partition $disk-part$number $name"
+				grep -qsx "$start" "$dir/$disk$number/start" \
+					"$dir/${disk}p$number/start" || fact "outdated $disk"
+			done
+	)
+	printf '%s\n' "$volumes"
 	[ -z "$agent" ] || continue
+	# Reading the keys makes the partitions vanish for a moment, and a node may
+	# be starting. On a node, the keys matter only if something is to be formatted.
+	[ ! -s /etc/quorate/config ] || printf %s "$volumes" | grep -q ' blank ' || continue
 	# A machine without quorate is asked again after its installation.
 	quorate child has-no-keys "$device"
 	case $? in

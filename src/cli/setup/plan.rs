@@ -415,7 +415,15 @@ impl Planner<'_> {
             plan.warn(format!("{names} can join only after a reboot. `quorate setup --start reboot` does that."));
         }
         plan.on_each(self.machines, "Start the agent", Action::Run, &|machine| {
-            (!machine.has("agent") && !self.needs_reboot(machine)).then(|| "systemctl restart quorate.service".into())
+            if machine.has("agent") || self.needs_reboot(machine) {
+                return None;
+            }
+            let restart = "systemctl restart quorate.service";
+            if machine.installed().as_deref() != Some(self.cluster) {
+                return Some(restart.into());
+            }
+            // The machine may have been booting during the survey.
+            Some(format!("quorate stats >/dev/null 2>&1 || {restart}"))
         });
         self.join(&|machine| !self.needs_reboot(machine), plan);
     }

@@ -1,6 +1,6 @@
 //! Finds firewalls: every machine sends to the agent's UDP ports and the DLM's TCP port of every other one.
 //!
-//! A machine whose agent runs only sends. Its DLM would take a probe for a new connection from that node.
+//! A machine that has a configuration only sends: its agent and its DLM have the ports, or may need them at any moment.
 //! So does one whose firewall this run is going to open.
 
 use std::net::IpAddr;
@@ -38,7 +38,7 @@ pub(super) fn ports(hosts: &Hosts, goal: &Goal, plan: &mut Plan) {
 }
 
 fn can_listen(machine: &Survey) -> bool {
-    !machine.has("agent") && !opens_firewall(machine)
+    machine.config.is_empty() && !machine.has("agent") && !opens_firewall(machine)
 }
 
 /// The start of a script that runs this version of quorate. A machine without it borrows the binary for that time.

@@ -200,6 +200,24 @@ fn a_second_run_continues() {
 }
 
 #[test]
+fn a_node_that_may_be_starting_is_not_disturbed() {
+    let Some(machines) = Machines::new("a_node_that_may_be_starting") else { return };
+    machines.expect(&format!("{SETUP} --yes"), 0, &[]);
+    // It records its arguments, and plays an agent that has come up after the survey.
+    let script = format!(
+        "#!/bin/sh\necho \"$*\" >>/etc/calls\ncase $1 in stats | wait) exit; esac\nexec {} \"$@\"",
+        env!("CARGO_BIN_EXE_quorate")
+    );
+    machines.run("n1", &format!("rm bin/quorate; printf %s '{script}' >bin/quorate; chmod +x bin/quorate"));
+    machines.run("n1", r#"rm bin/systemctl; echo 'echo "$*" >>/etc/calls' >bin/systemctl; chmod +x bin/systemctl"#);
+    machines.expect("setup --yes", 0, &["Start the agent"]);
+    let calls = machines.run("n2", "cat /etc/calls");
+    for disturbance in ["child ports", "child has-no-keys", "restart"] {
+        assert!(!calls.contains(disturbance), "{calls}");
+    }
+}
+
+#[test]
 fn one_run_names_all_mistakes() {
     let Some(machines) = Machines::new("one_run_names_all_mistakes") else { return };
     machines.run("n2", "ip rule add to 10.0.0.3 ipproto 17 dport 5405 blackhole");
