@@ -11,7 +11,7 @@ fact "hypervisor $(systemd-detect-virt)"
 	echo azure
 quorate version
 [ ! -e /var/lib/dpkg/info/quorate.list ] || echo packaged
-for program in apt-get dnf zypper lvm mkfs.gfs2 mkfs.ext4 mkfs.xfs sfdisk nft; do
+for program in apt-get dnf zypper lvm mkfs.gfs2 mkfs.ext4 mkfs.xfs sfdisk nft semodule; do
 	command -v $program >/dev/null || fact "lacks $program"
 done
 for module in dlm gfs2; do
@@ -112,7 +112,8 @@ lvm vgchange --help | awk '/setautoactivation/ { new = 1 } END { if (NR && !new)
 for setting in late-start no-watchdog by-setup; do
 	[ ! -e /etc/quorate/$setting ] || fact "setting $setting"
 done
-if [ -e /sys/fs/selinux/enforce ]; then
+# The classes come with a policy. Without one, SELinux does nothing.
+if [ -d /sys/fs/selinux/class/process ]; then
 	echo late SELinux
 	semodule -l | grep -qw ^quorate || echo unlabelled
 fi

@@ -86,6 +86,11 @@ pub(super) fn check(machines: &[Survey], cluster: &Cluster, plan: &mut Plan) {
             plan.problem(!machine.has("member"), text);
         }
     }
+    for machine in machines.iter().filter(|machine| machine.has("unlabelled") && machine.has("lacks semodule")) {
+        let text =
+            format!("SELinux has a policy on {}, but semodule is missing. Install policycoreutils.", machine.name());
+        plan.problem(!machine.has("member"), text);
+    }
     if let Some(names) = names(machines, &|machine| leaves_watchdog(machine) && !machine.has("setting no-watchdog")) {
         plan.warn(format!(
             "corosync runs on {names}, so the watchdog is left to its product. If nothing needs it, remove it first."
@@ -143,7 +148,7 @@ pub(super) fn adapt(machines: &[Survey], cluster: &Cluster, plan: &mut Plan) {
     let label = "semodule -i /usr/share/quorate/quorate.cil\n\
                  [ ! -w /usr ] || restorecon /usr/sbin/quorate /usr/lib/quorate/start";
     plan.on_each(machines, "Label the agent for SELinux", Action::Run, &|machine| {
-        machine.has("unlabelled").then(|| label.into())
+        (machine.has("unlabelled") && !machine.has("lacks semodule")).then(|| label.into())
     });
     if uses_lvm(cluster) {
         system_ids(machines, cluster, plan);

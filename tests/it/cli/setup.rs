@@ -218,6 +218,18 @@ fn a_node_that_may_be_starting_is_not_disturbed() {
 }
 
 #[test]
+fn selinux_counts_only_with_a_policy() {
+    let Some(machines) = Machines::new("selinux_counts_only_with_a_policy") else { return };
+    let plan_with = |directory: &str| {
+        let login = format!("mount -t tmpfs none /sys/fs; mkdir -p {directory}; touch /sys/fs/selinux/enforce");
+        fs::write(machines.0.0.join("n2/login"), login).unwrap();
+        machines.run("n1", &format!("quorate {SETUP} --dry-run 2>&1; :"))
+    };
+    assert!(!plan_with("/sys/fs/selinux/class").contains("SELinux"));
+    assert!(plan_with("/sys/fs/selinux/class/process").contains("SELinux"));
+}
+
+#[test]
 fn one_run_names_all_mistakes() {
     let Some(machines) = Machines::new("one_run_names_all_mistakes") else { return };
     machines.run("n2", "ip rule add to 10.0.0.3 ipproto 17 dport 5405 blackhole");
