@@ -1,10 +1,12 @@
 //! Mistakes of the machines themselves, and configurations that must not be replaced.
 
+use std::net::IpAddr;
+
 use super::options::SetupCommand;
 use super::propose::{Choices, bad_mount_point};
 use super::source::SOURCE;
 use super::step::Plan;
-use super::survey::{Address, Survey, is_plain, names};
+use super::survey::{Address, Survey, fields, is_plain, names};
 use super::system::leaves_watchdog;
 use crate::config::Cluster;
 use crate::config::service::{Kind, in_network};
@@ -99,14 +101,21 @@ pub(super) fn addresses(machines: &[Survey], addresses: &[Option<Address<'_>>], 
 /// Rule S7: warns unless a heuristic or the router of the clients' network tells a node that its cable is dead.
 pub(super) fn witness(machines: &[Survey], cluster: &Cluster, plan: &mut Plan) {
     let clients = cluster.services.first_address();
-    let is_witness = |gateway: &str| {
-        gateway.parse().is_ok_and(|gateway| match clients {
-            Some(Kind::Address { address, prefix, .. }) => in_network(gateway, address, prefix),
-            _ => true,
-        })
+    let is_witness = |machine: &Survey, line: &str| {
+        let Some(Kind::Address { address, prefix, .. }) = clients else { return true };
+        let [gateway, interface] = fields(line);
+        match gateway.parse() {
+            // Such a router is in no network, so its interface has to tell.
+            Ok(IpAddr::V6(gateway)) if gateway.is_unicast_link_local() => {
+                machine.addresses().iter().any(|own| own.interface == interface && in_network(own.ip, address, prefix))
+            }
+            Ok(gateway) => in_network(gateway, address, prefix),
+            Err(_) => false,
+        }
     };
     // Azure's hosts answer ARP themselves.
-    let has_none = |machine: &Survey| machine.has("azure") || !machine.all("gateway").into_iter().any(is_witness);
+    let has_none =
+        |machine: &Survey| machine.has("azure") || !machine.all("gateway").iter().any(|line| is_witness(machine, line));
     let needs_one = cluster.qdisk.as_ref().is_some_and(|qdisk| qdisk.heuristics.is_empty());
     if let Some(names) = names(machines, &has_none).filter(|_| needs_one) {
         plan.warn(format!(

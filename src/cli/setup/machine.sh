@@ -87,10 +87,13 @@ ip -o address show up scope global | while read -r _ interface _ address flags; 
 	fact "address $address $interface $(permanent "${card:-${first_card:-$interface}}") $kind"
 done
 sed 's/^/mac /' /sys/class/net/*/address
-ip route show default | while read -r _ _ router _; do
-	! ping -c 1 -W 1 "$router" >/dev/null || fact "router $router"
-	! ip neighbour show "$router" | grep -q lladdr || fact "gateway $router"
-done
+{ ip -4 route show default; ip -6 route show default; } |
+	sed -n 's/.*via \(inet6 \)\{0,1\}\([^ ]*\) dev \([^ ]*\).*/\2 \3/p' |
+	while read -r router interface; do
+		! ping -c 1 -W 1 -I "$interface" "$router" >/dev/null || fact "router $router"
+		! ip neighbour show "$router" dev "$interface" | grep -q lladdr ||
+			fact "gateway $router $interface"
+	done
 
 watchdog=/sys/class/watchdog/watchdog0
 if ! grep -qsE '^[^#]*(dog|wdt|esb)|# watchdog$' /etc/quorate/modules; then

@@ -230,6 +230,20 @@ fn selinux_counts_only_with_a_policy() {
 }
 
 #[test]
+fn a_router_is_found_on_ipv6() {
+    let Some(machines) = Machines::new("a_router_is_found_on_ipv6") else { return };
+    for (id, router) in [(1, "fd00::fe"), (2, "fe80::1")] {
+        let commands = format!(
+            "ip -4 address flush dev eth0; ip address add fd00::{id}/64 dev eth0 nodad
+            ip route add default via {router} dev eth0; ip neighbour add {router} lladdr 02:00:00:00:00:fe dev eth0"
+        );
+        machines.run(&format!("n{id}"), &commands);
+    }
+    let plan = machines.expect("setup n2 --service web:/srv/web --no-lvm --address fd00::50/64 --dry-run", 0, &[]);
+    assert!(!plan.contains("No router"), "{plan}");
+}
+
+#[test]
 fn one_run_names_all_mistakes() {
     let Some(machines) = Machines::new("one_run_names_all_mistakes") else { return };
     machines.run("n2", "ip rule add to 10.0.0.3 ipproto 17 dport 5405 blackhole");
