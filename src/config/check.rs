@@ -416,7 +416,7 @@ fn votes(cluster: &Cluster) -> Result<(), CheckError> {
         return refuse!(
             "qdisk.votes";
             "the nodes have only one vote in total, so a quorum disk decides nothing";
-            "remove [qdisk], or add nodes"
+            "write votes = 2 in [[node]] to keep the disk while the cluster has one node; or remove [qdisk]"
         );
     }
     let each = votes_to_outweigh(cluster, qdisk.votes);
