@@ -165,8 +165,10 @@ fn a_disk_with_data_needs_force() {
 #[test]
 fn a_live_quorum_disk_is_refused_even_if_forced() {
     let rig = Rig::new("live", Personality::Spc4);
+    let config = rig.dir.join("config.toml");
+    fs::write(&config, crate::support::text::example_with_signing_key()).unwrap();
     let mut format = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    format.args(["qdisk", "format", "--force", "--yes", "--config", "configs/five-node.toml", "--device"]);
+    format.args(["qdisk", "format", "--force", "--yes", "--config"]).arg(&config).arg("--device");
     let formatted = format.arg(rig.dir.join("disk")).output().unwrap();
     assert!(formatted.status.success(), "{formatted:?}");
     let disk = fs::File::options().write(true).open(rig.dir.join("disk")).unwrap();

@@ -12,7 +12,7 @@ use quorate::ui::answer;
 
 use crate::support::process::line::Line;
 use crate::support::scene::{active, with};
-use crate::support::text::unwrapped;
+use crate::support::text::{example_with_signing_key, unwrapped};
 
 fn quorate(args: &[&str]) -> (Option<i32>, String, String) {
     quorate_in(".", args)
@@ -188,7 +188,7 @@ fn format_warns_if_other_users_can_read_the_configuration() {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("open-{}", std::process::id()));
     std::fs::create_dir_all(&dir).unwrap();
     let path = dir.join("open.toml");
-    std::fs::write(&path, std::fs::read_to_string("configs/five-node.toml").unwrap()).unwrap();
+    std::fs::write(&path, example_with_signing_key()).unwrap();
     for (mode, warned) in [(0o644, true), (0o640, true), (0o600, false)] {
         std::fs::set_permissions(&path, PermissionsExt::from_mode(mode)).unwrap();
         let (code, _, err) =

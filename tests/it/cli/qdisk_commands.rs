@@ -6,6 +6,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use crate::support::samples::*;
+use crate::support::text::example_with_signing_key;
 use quorate::api::Exit;
 use quorate::base::NodeSet;
 use quorate::base::limits::BLOB_BYTES_MAX;
@@ -47,7 +48,7 @@ impl Disk {
             device: self.0.clone(),
             file_sector: sector,
             header,
-            key: quorate::base::Key::new(&DISK_KEY),
+            expect: quorate::disk::Expect { disk_interval_ms: 30, ..expect(NodeSet::EMPTY) },
             force: false,
         }
     }
@@ -178,6 +179,7 @@ fn a_quorum_disk_in_use_is_refused_with_the_names_of_its_nodes() {
     let mut wanted = disk.wanted(512);
     // Long enough for a write on a busy machine.
     wanted.header.disk_interval_ms = 100;
+    wanted.expect.disk_interval_ms = 100;
     format(&wanted, |_| true).unwrap();
     std::thread::scope(|scope| {
         let (stop, stopped) = mpsc::channel::<()>();
@@ -293,7 +295,7 @@ fn a_missing_o_direct_is_reported() {
 #[test]
 fn options_override_the_configuration() {
     // A LUN would be resolved at once, and this machine has none.
-    let text = fs::read_to_string("configs/five-node.toml").unwrap().replace("lun:1", "/dev/sdb");
+    let text = example_with_signing_key().replace("lun:1", "/dev/sdb");
     let cluster = text::cluster(&text).unwrap();
     let mut buffer = [0; BLOB_BYTES_MAX];
     let config = Disk::new("config", 0);
@@ -303,13 +305,8 @@ fn options_override_the_configuration() {
     let Header { cluster: id, cluster_name, label, votes, disk_interval_ms, .. } = wanted.header;
     assert_eq!((id.0, cluster_name.as_str(), label.as_str(), votes), (25554, "my-cluster", "myqdisk", 4));
     assert_eq!((disk_interval_ms, wanted.device), (500, "/dev/sdb".into()));
-    let other = FormatCommand { device: Some("/dev/x".into()), label: Some("other".into()), ..command() };
-    let wanted = Wanted::from_command(&other).unwrap();
-    assert_eq!((wanted.header.label.as_str(), wanted.device), ("other", "/dev/x".into()));
-    for (label, complaint) in [("two words".into(), "`label` is"), ("x".repeat(65), "too long")] {
-        let error = Wanted::from_command(&FormatCommand { label: Some(label), ..command() }).unwrap_err();
-        assert!(error.exit() == Exit::Usage && error.to_string().contains(complaint), "{error}");
-    }
+    let other = FormatCommand { device: Some("/dev/x".into()), ..command() };
+    assert_eq!(Wanted::from_command(&other).unwrap().device.to_str(), Some("/dev/x"));
     let lun = FormatCommand { device: Some("lun:987654".into()), ..other };
     let error = Wanted::from_command(&lun).unwrap_err();
     assert_eq!((error.exit(), error.to_string()), (Exit::Device, "lun:987654: no SCSI disk has this LUN".into()));
@@ -322,6 +319,14 @@ fn options_override_the_configuration() {
 }
 
 #[test]
+fn a_format_fails_if_an_agent_would_refuse_the_result() {
+    let disk = Disk::new("refused-result", DISK_BYTES);
+    let mut wanted = disk.wanted(512);
+    wanted.header.votes += 1;
+    assert!(matches!(format(&wanted, |_| true), Err(FormatError::Verify(..))));
+}
+
+#[test]
 fn a_data_disk_of_the_configuration_is_not_formatted() {
     let (data, config) = (Disk::new("data-disk", DISK_BYTES), Disk::new("data-config", 0));
     let link = Disk(data.0.with_extension("link"));
@@ -330,7 +335,7 @@ fn a_data_disk_of_the_configuration_is_not_formatted() {
     let open = fs::File::open(&data.0).unwrap();
     let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&open));
     for (name, device) in [(path.as_str(), &link), (data.0.file_name().unwrap().to_str().unwrap(), &data)] {
-        fs::write(&config.0, fs::read_to_string("configs/five-node.toml").unwrap().replace("lun:0", name)).unwrap();
+        fs::write(&config.0, example_with_signing_key().replace("lun:0", name)).unwrap();
         let (config, device) = (config.0.clone(), Some(device.0.display().to_string()));
         let error = Wanted::from_command(&FormatCommand { config, device, force: true, ..FormatCommand::default() })
             .unwrap_err();

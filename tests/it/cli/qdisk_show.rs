@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::support::dir::TestDir;
 use crate::support::samples::*;
-use crate::support::text::{self, fits, unwrapped};
+use crate::support::text::{self, example_with_signing_key, fits, unwrapped};
 use quorate::cli::disk::qdisk::{
     Extent, Found, Listing, ReadError, Shown, SlotAge, Wanted, Watch, format, list, read_here, render, render_json,
     render_shown, render_shown_json, same_label,
@@ -34,13 +34,10 @@ impl Disk {
     }
 
     fn format(&self, header: Header) {
-        let wanted = Wanted {
-            device: self.0.clone(),
-            file_sector: 512,
-            header,
-            key: quorate::base::Key::new(&DISK_KEY),
-            force: false,
-        };
+        let Header { cluster, cluster_name, label, votes, disk_interval_ms, .. } = header.clone();
+        let (nodes, key) = (quorate::base::NodeSet::EMPTY, quorate::base::Key::new(&DISK_KEY));
+        let expect = quorate::disk::Expect { cluster, cluster_name, label, votes, disk_interval_ms, nodes, key };
+        let wanted = Wanted { device: self.0.clone(), file_sector: 512, header, expect, force: false };
         format(&wanted, |_| true).unwrap();
     }
 
@@ -265,7 +262,11 @@ fn format_exits_with_documented_codes() {
     let dir = TestDir::new("qdisk-show-format");
     let disk = Disk::blank(&dir, "a");
     let path = disk.0.to_str().unwrap();
-    let args = ["--config", "configs/five-node.toml"];
+    let (code, _, err) = quorate(&["format", "--device", path, "--config", "configs/five-node.toml", "--yes"]);
+    assert!(code == Some(5) && err.contains("public key of the example"), "{err}");
+    let config = dir.0.join("config.toml");
+    fs::write(&config, example_with_signing_key()).unwrap();
+    let args = ["--config", config.to_str().unwrap()];
     let format = |more: &[&str]| quorate(&[&["format", "--device", path], &args[..], more].concat());
     assert_eq!(format(&[]).0, Some(2), "there is no terminal to prompt on");
     assert_eq!(format(&["--yes"]).0, Some(0));
@@ -279,7 +280,8 @@ fn format_exits_with_documented_codes() {
 #[test]
 fn mkqdisk_formats_the_disk_of_the_configuration() {
     let dir = TestDir::new("qdisk-show-mkqdisk");
-    let (disk, config) = (Disk::blank(&dir, "a"), "configs/five-node.toml");
+    let (disk, config) = (Disk::blank(&dir, "a"), dir.0.join("config.toml"));
+    let config = config.to_str().unwrap();
     let path = disk.0.to_str().unwrap();
     let make = |config: &str, answer: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
@@ -294,6 +296,10 @@ fn mkqdisk_formats_the_disk_of_the_configuration() {
     };
     let (code, _, err) = make("/nonexistent/config", "y\n");
     assert!(code == Some(1) && err.starts_with("mkqdisk: /nonexistent/config does not exist"), "{err}");
+    fs::write(config, example_with_signing_key()).unwrap();
+    let (code, _, err) = make(config, "y\n");
+    assert!(code == Some(1) && err.contains("has `myqdisk` as qdisk.label"), "{err}");
+    fs::write(config, example_with_signing_key().replace("myqdisk", "other")).unwrap();
     for no in ["n\n", ""] {
         let (code, out, err) = make(config, no);
         assert!(

@@ -1,5 +1,7 @@
 //! Texts that commands print: their golden files, their width, and their contents without line breaks.
 
+use quorate::config::check::EXAMPLE_SIGNING_KEY;
+
 /// Compares the text with a file of tests/data/golden; `REWRITE=1` writes it. Panics with the whole text if they
 /// differ.
 pub fn golden(name: &str, text: &str) {
@@ -29,4 +31,10 @@ pub fn sorted_json(value: &serde_json::Value) -> String {
     let mut value = value.clone();
     value.sort_all_objects();
     serde_json::to_string_pretty(&value).unwrap()
+}
+
+/// configs/five-node.toml with a signing key of its own, which `qdisk format` demands.
+pub fn example_with_signing_key() -> String {
+    let example: String = EXAMPLE_SIGNING_KEY.iter().map(|byte| format!("{byte:02x}")).collect();
+    std::fs::read_to_string("configs/five-node.toml").unwrap().replace(&example, &"d1".repeat(32))
 }

@@ -11,13 +11,14 @@ use super::options::FormatCommand;
 use super::reader::ReadError;
 use super::survey::{Kind, image};
 use crate::api::Exit;
-use crate::base::{Key, NodeSet};
+use crate::base::NodeSet;
 use crate::cli::config::load_and_warn;
 use crate::config::Cluster;
+use crate::config::check::EXAMPLE_SIGNING_KEY;
 use crate::disk::layout::RECORD_BYTES;
 use crate::disk::record::{self, first_record};
 use crate::disk::signature::PROBE_BYTES;
-use crate::disk::{Header, Signature, SlotRead, Unit, header};
+use crate::disk::{Expect, Header, Signature, SlotRead, Unit, header};
 use crate::drv::disk::block::{Access, AlignedBuf, BlockError, BlockFile};
 use crate::drv::disk::scan;
 use crate::drv::os::boot;
@@ -41,8 +42,8 @@ pub struct Wanted {
     pub file_sector: u32,
     /// The new header.
     pub header: Header,
-    /// Signs the header: `qdisk.signing_key` of the configuration.
-    pub key: Key,
+    /// What the agents demand of the disk. Its key signs the header.
+    pub expect: Expect,
     /// Overwrite existing data.
     pub force: bool,
 }
@@ -175,12 +176,20 @@ impl fmt::Display for FormatError {
 impl std::error::Error for FormatError {}
 
 impl Wanted {
-    /// Takes the parameters from the configuration. Options override its device and label.
+    /// Takes the parameters from the configuration. An option overrides its device.
     pub fn from_command(command: &FormatCommand) -> Result<Wanted, FormatError> {
         let config = load(&command.config)?;
         let Some(qdisk) = &config.qdisk else {
             return Err(FormatError::Usage(format!("{} has no [qdisk] table; add one", command.config.display())));
         };
+        // The build of an image replaces this key, so no node would accept the disk.
+        if qdisk.signing_key == EXAMPLE_SIGNING_KEY {
+            return Err(FormatError::Config(format!(
+                "{}: qdisk.signing_key is the public key of the example files. Write your own `key` and \
+                 `signing_key`, and give the nodes that file",
+                command.config.display()
+            )));
+        }
         // A disk has no label before it is formatted.
         if command.device.is_none() && qdisk.device.starts_with("label:") {
             return Err(FormatError::Usage(
@@ -192,11 +201,20 @@ impl Wanted {
         if let Some(data) = config.data.iter().find(|data| overlaps(&device, &data.device)) {
             return Err(FormatError::DataDisk(device, data.device.as_str().into()));
         }
-        let label = command.label.as_deref().unwrap_or(&qdisk.label);
+        if let Some(label) = &command.label
+            && qdisk.label != label.as_str()
+        {
+            return Err(FormatError::Usage(format!(
+                "the nodes would refuse a disk with the label `{label}`, because {} has `{}` as qdisk.label. Use that \
+                 label, or change the file",
+                command.config.display(),
+                qdisk.label
+            )));
+        }
         let header = Header {
             cluster: config.id,
             cluster_name: config.name.clone(),
-            label: label.try_into().map_err(|_| FormatError::Usage(format!("--label `{label}` is too long")))?,
+            label: qdisk.label.clone(),
             uuid: new_uuid()?,
             votes: qdisk.votes,
             disk_interval_ms: config.timing.disk_interval_ms,
@@ -205,8 +223,8 @@ impl Wanted {
             adopted: command.adopt,
         };
         header.check().map_err(|field| FormatError::Usage(format!("`{field}` is empty, zero or not printable")))?;
-        let key = Key::new(&qdisk.signing_key);
-        Ok(Wanted { device, file_sector: 512, header, key, force: command.force })
+        let expect = Expect::of(&config).expect("the configuration has a quorum disk");
+        Ok(Wanted { device, file_sector: 512, header, expect, force: command.force })
     }
 }
 
@@ -382,7 +400,7 @@ fn write(wanted: &Wanted, file: &BlockFile, unit: Unit, wipe_tail: bool) -> Resu
     let mut record = AlignedBuf::zeroed(unit.bytes());
     let bytes: &mut [u8; RECORD_BYTES] = record.first_chunk_mut().expect("a unit is never smaller than a record");
     header::encode(&wanted.header, unit, bytes);
-    record::sign(bytes, &wanted.key);
+    record::sign(bytes, &wanted.expect.key);
     file.write_at(&record, 0)
 }
 
@@ -393,6 +411,9 @@ fn verify(wanted: &Wanted, file: &BlockFile, unit: Unit) -> Result<(), FormatErr
         Ok(header) if header == wanted.header => {}
         Ok(_) => return Err(fail("a different header; someone else is formatting it too".into())),
         Err(error) => return Err(fail(error.to_string())),
+    }
+    if header::identify(first_record(&area.head), unit, &wanted.expect).is_err() {
+        return Err(fail("an agent would refuse its header".into()));
     }
     let (image, unit) = (image(&area, &wanted.header), Unit::SMALLEST);
     let blank = |node: &crate::base::NodeId| {

@@ -27,7 +27,7 @@ pub struct FormatCommand {
     /// uuid:UUID
     #[argh(option)]
     pub device: Option<String>,
-    /// in place of qdisk.label: up to 64 printable characters without spaces
+    /// refuse unless this is the qdisk.label of the configuration
     #[argh(option)]
     pub label: Option<String>,
     /// overwrite existing data, even a quorum disk in use; a mounted disk is still refused
