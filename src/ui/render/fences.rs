@@ -27,25 +27,34 @@ impl Display for WithNames<'_, DepartureReason> {
     }
 }
 
-/// ` at 2026-11-22 22:33:36: lost contact.`
-impl<const N: usize> Display for WithNames<'_, Account<N>> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let WithNames(snapshot, Account { time_s, cause }) = self;
-        let local_s = u64::from(*time_s).saturating_add_signed(snapshot.agent.clock.offset_s.into());
-        if *time_s > 0 { write!(f, " at {}: {cause}.", Date::of(local_s)) } else { write!(f, ": {cause}.") }
+/// Writes ` at 2026-11-22 22:33:36: lost contact.` `clock` follows the time, and says whose clock has told it.
+fn write_account<const N: usize>(
+    snapshot: &Snapshot<'_>,
+    account: &Account<N>,
+    clock: &str,
+    out: &mut Wrap<'_>,
+) -> fmt::Result {
+    if account.time_s > 0 {
+        let local_s = u64::from(account.time_s).saturating_add_signed(snapshot.agent.clock.offset_s.into());
+        write!(out, " at {}{clock}", Date::of(local_s))?;
     }
+    write!(out, ": {}.", account.cause)
 }
 
 fn write_failure(snapshot: &Snapshot<'_>, failure: &NodeFailure, out: &mut Wrap<'_>) -> fmt::Result {
     write!(out, "Last failure: {}", WithNames(snapshot, NodeSet::of(failure.node)))?;
-    match failure.last_words {
-        Some(words) => write!(out, " reset itself{}", WithNames(snapshot, words))?,
+    match &failure.last_words {
+        Some(words) => {
+            out.write_str(" reset itself")?;
+            // The clock of a machine that was paused is behind, so the two times do not tell the order.
+            write_account(snapshot, words, " by its own clock", out)?;
+        }
         None => out.write_str(" left no message.")?,
     }
-    failure
-        .eviction
-        .iter()
-        .try_for_each(|eviction| write!(out, " It was evicted{}", WithNames(snapshot, *eviction)))?;
+    if let Some(eviction) = &failure.eviction {
+        out.write_str(" It was evicted")?;
+        write_account(snapshot, eviction, "", out)?;
+    }
     writeln!(out)
 }
 
@@ -87,6 +96,9 @@ impl Display for Took {
 }
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
+    if snapshot.agent.departures.is_empty() && latest_failures(snapshot).next().is_none() {
+        return writeln!(out, "No evictions known since this agent started.");
+    }
     out.indent(TIME_COLUMNS);
     let now_ms = snapshot.agent.now_ms;
     for departure in snapshot.agent.departures {
@@ -96,15 +108,9 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
         let (node, reason) = (WithNames(snapshot, node), WithNames(snapshot, reason));
         writeln!(out, "{when} {node}: {reason}; {took}, view {} by {by}", view.number())?;
     }
-    if snapshot.agent.departures.is_empty() {
-        writeln!(out, "No evictions known since this agent started.")?;
-    }
     out.indent(4);
     for failure in latest_failures(snapshot) {
         write_failure(snapshot, failure, out)?;
-    }
-    if snapshot.agent.departures.is_empty() && snapshot.agent.failures.is_empty() {
-        return Ok(());
     }
     writeln!(out, "Time now: {}", Now(snapshot))
 }

@@ -5,7 +5,7 @@ use std::fs;
 use quorate::api::{Client, Reply, State as Progress};
 use quorate::base::directives::Verb;
 use quorate::base::service::{Obstacle, OnStuck, State};
-use quorate::base::{Incarnation, NodeFailure, Text};
+use quorate::base::{Account, Incarnation, NodeFailure, Text};
 use quorate::cluster::requests::Impediment;
 use quorate::cluster::status::Stage;
 use quorate::config::hook::{Kind, Kinds};
@@ -18,7 +18,8 @@ use quorate::ui::{AgentInfo, Snapshot, answer};
 use super::service_texts::{CRASHED, Edit, MISSING, REFUSED, TOO_SMALL, UNANSWERED, World};
 use crate::support::lab::{Lab, tolerate_stalls};
 use crate::support::process::{wait_for, wait_until};
-use crate::support::scene::{add_foreign_key, node, set};
+use crate::support::scene::{active, add_foreign_key, cluster, node, set, with};
+use crate::support::text::unwrapped;
 
 /// Looks at the world at this time. Returns the verdict.
 fn look(world: &World, onsets: &mut Onsets, now_ms: u64) -> String {
@@ -252,4 +253,19 @@ fn a_dead_second_network_is_told_until_the_hook_has_taken_it() {
         agents[0].wait_line(end);
         agents[0].wait_line("hook[1]: degraded: one of two heartbeat networks fails on my-vm2");
     }
+}
+
+/// After its reboot an agent has seen no eviction, but has heard of one from its peers.
+#[test]
+fn fences_does_not_deny_an_eviction_that_it_lists() {
+    let mut failure = NodeFailure::of_reset(node(4), Incarnation(7), 100, Text::of(b"its key is gone"));
+    failure.eviction = Some(Account { time_s: 160, cause: Text::of(b"lost contact") });
+    let mut text = String::new();
+    with(&active(), &cluster(), |snapshot| {
+        let agent = AgentInfo { failures: &[failure], departures: &[], ..*snapshot.agent };
+        answer::answer("fences", &Snapshot { agent: &agent, ..*snapshot }, &mut text).unwrap();
+    });
+    let text = unwrapped(&text);
+    assert!(text.contains("by its own clock: its key is gone. It was evicted at"), "{text}");
+    assert!(!text.contains("No evictions"), "{text}");
 }
