@@ -10,6 +10,8 @@ use crate::config::{Cluster, Node};
 
 /// The TCP port of the kernel's DLM.
 pub(super) const DLM_PORT: u16 = 21064;
+/// A zone and a rich rule of firewalld in each line. A purge of the package removes these rules.
+const FIREWALL_RULES: &str = "/etc/quorate/firewalld-rules";
 
 /// A command that appends a line, also to a file whose last line is not terminated.
 pub(super) fn append(line: &str, file: &str) -> String {
@@ -174,6 +176,7 @@ fn firewall(machine: &Survey, node: &Node) -> String {
             script += &format!("set -- \"$@\" \"$rule port port={DLM_PORT} protocol=tcp accept\"\n");
         }
         script += "firewall-cmd \"$@\"; firewall-cmd --permanent \"$@\"\n";
+        script += &format!("shift 2; for rule; do echo \"$zone ${{rule#*=}}\"; done >>{FIREWALL_RULES}\n");
     }
     script
 }

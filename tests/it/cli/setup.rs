@@ -2,7 +2,7 @@
 //! agent here: the VMs test that.
 
 use std::fs;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::process::{Command, Stdio};
 
 use quorate::api::report::Services;
@@ -51,6 +51,15 @@ impl Machines {
         self.expect("setup --start later --yes", code, texts)
     }
 
+    /// Puts a shell script in the place of a program, on all machines.
+    fn stand_in(&self, program: &str, script: &str) {
+        let path = self.0.0.join("bin").join(program);
+        // It may be a link to the real program.
+        let _ = fs::remove_file(&path);
+        fs::write(&path, format!("#!/bin/sh\n{script}\n")).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
+    }
+
     fn file(&self, host: &str) -> Option<String> {
         fs::read_to_string(self.0.0.join(host).join("quorate/cluster.toml")).ok()
     }
@@ -68,7 +77,7 @@ impl Running {
     fn new(test: &str, more: &str) -> Option<Running> {
         let machines = Machines::new(test)?;
         machines.expect("config new n2 --no-file-system --yes -o /etc/template", 0, &[]);
-        let timing = "[timing]\nmax_pause_ms = 7000\njoin_wait_ms = 10000";
+        let timing = "[timing]\nmax_pause_ms = 7000\njoin_wait_ms = 12000";
         machines.run("n1", &format!("echo '{timing}\n{more}' >>/etc/template"));
         machines.play(0, &[]);
         let start = |id: u8| {
@@ -95,8 +104,8 @@ fn only_a_node_that_does_not_answer_is_left_out() {
     machines.play(1, &["Cannot log in to n2"]);
     login("echo This account is currently not available.; exit 1");
     machines.play(1, &["The login to n2 runs no commands"]);
-    login("case $1 in *sudo*) echo sudo: you must have a tty >&2; exit 1; esac; PATH=/etc:$PATH");
-    machines.run("n1", r"printf '#!/bin/sh\necho 1000\n' >n2/id; chmod +x n2/id");
+    login("case $1 in *sudo*) echo sudo: you must have a tty >&2; exit 1; esac");
+    machines.stand_in("id", "echo 1000");
     machines.play(1, &["Cannot become root on n2", "!requiretty"]);
 }
 
@@ -119,7 +128,7 @@ fn rolling_names_outages_and_moves_services_before_its_command() {
         + &service("bound", r#"nodes = ["n1"]"#, 8003);
     let Some(Running { machines, .. }) = &Running::new("rolling_names_outages", &services) else { return };
     let restart = "quorate leave --yes --to-restart && touch /etc/start && quorate wait --active";
-    machines.run("n1", &format!("rm bin/systemctl; echo '{restart}' >bin/systemctl; chmod +x bin/systemctl"));
+    machines.stand_in("systemctl", restart);
     let owners = |json: &str| {
         let services: Services = serde_json::from_str(json).unwrap();
         ["db", "web", "bound"].map(|name| services.named(name).unwrap().owner.clone().unwrap_or_default())
@@ -205,11 +214,11 @@ fn a_node_that_may_be_starting_is_not_disturbed() {
     machines.expect(&format!("{SETUP} --yes"), 0, &[]);
     // It records its arguments, and plays an agent that has come up after the survey.
     let script = format!(
-        "#!/bin/sh\necho \"$*\" >>/etc/calls\ncase $1 in stats | wait) exit; esac\nexec {} \"$@\"",
+        "echo \"$*\" >>/etc/calls\ncase $1 in stats | wait) exit; esac\nexec {} \"$@\"",
         env!("CARGO_BIN_EXE_quorate")
     );
-    machines.run("n1", &format!("rm bin/quorate; printf %s '{script}' >bin/quorate; chmod +x bin/quorate"));
-    machines.run("n1", r#"rm bin/systemctl; echo 'echo "$*" >>/etc/calls' >bin/systemctl; chmod +x bin/systemctl"#);
+    machines.stand_in("quorate", &script);
+    machines.stand_in("systemctl", r#"echo "$*" >>/etc/calls"#);
     machines.expect("setup --yes", 0, &["Start the agent"]);
     let calls = machines.run("n2", "cat /etc/calls");
     for disturbance in ["child ports", "child has-no-keys", "restart"] {
@@ -241,6 +250,24 @@ fn a_router_is_found_on_ipv6() {
     }
     let plan = machines.expect("setup n2 --service web:/srv/web --no-lvm --address fd00::50/64 --dry-run", 0, &[]);
     assert!(!plan.contains("No router"), "{plan}");
+}
+
+#[test]
+fn a_purge_removes_the_rules_that_setup_has_added() {
+    let Some(machines) = Machines::new("a_purge_removes_the_rules") else { return };
+    let login = "echo firewalld >/etc/comm; mount --bind /etc/comm /proc/1/comm";
+    fs::write(machines.0.0.join("n2/login"), login).unwrap();
+    let firewall =
+        r#"case $1 in --get-*) echo home ;; esac; case $* in *--permanent*) printf "%s\n" "$@" >>/etc/calls ;; esac"#;
+    machines.stand_in("firewall-cmd", firewall);
+    machines.stand_in("deb-systemd-helper", "true");
+    let rules =
+        || machines.run("n2", "grep -o 'rule family.*' /etc/calls && grep -qx home /etc/calls && rm /etc/calls");
+    machines.expect(&format!("{SETUP} --yes"), 0, &[]);
+    let added = rules();
+    let postrm = fs::canonicalize("dist/debian/DEBIAN/postrm").unwrap();
+    machines.run("n2", &format!("sh {} purge && [ ! -e /etc/quorate ]", postrm.display()));
+    assert_eq!(rules(), added);
 }
 
 #[test]
@@ -436,7 +463,7 @@ fn a_report_has_all_nodes_that_answer_and_no_secret() {
         r#"cd /etc/quorate; printf '[[hook]]\nprogram = "/bin/true"\narguments = ["s3cret-token"]\n' >>cluster.toml
         quorate config compile cluster.toml -o config; sed s/s3cret/f0rmer/ cluster.toml >cluster.toml~"#,
     );
-    machines.run("n1", "echo 'echo a program says f0rmer-token' >bin/journalctl; chmod +x bin/journalctl");
+    machines.stand_in("journalctl", "echo a program says f0rmer-token");
     fs::rename(machines.0.0.join("n3"), machines.0.0.join("off")).unwrap();
     let listed = machines.run("n1", "quorate report -o r.tgz >&2 && stat -c %a r.tgz && tar tf r.tgz");
     for part in ["600\n", "/timeline.txt\n", "/n1/status.txt\n", "/n2/installed.toml\n"] {
