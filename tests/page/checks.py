@@ -165,7 +165,7 @@ def drift(lab, page):
     page.click("Edit quorum disk")
     page.fill("Minimum score", "1")
     page.click("Show differences")
-    page.see("cluster.version")
+    page.see("No differences from the running configuration")
     lab.node1.sh(f"sed -i 's/^join_wait_ms = 16000/join_wait_ms = 17000/' {SOURCE}")
     page.click("Apply")
     page.finish(f"Not completed {SOURCE} was changed meanwhile")
