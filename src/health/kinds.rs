@@ -143,7 +143,7 @@ impl Reason {
 
     /// Does it count for the verdict? `lasting`: see `Onsets::lasting`, which is renewed only once a second.
     pub fn counts(self, lasting: &Subjects) -> bool {
-        // Whoever asks a node without quorum must not hear "ok". That grace time only holds the page back.
+        // A node without quorum never reports "ok". The grace time of this reason only delays the hooks.
         let counts_at_once = self.grace_ms == 0 || self.trouble == Trouble::NoQuorum;
         self.trouble.severity() != Severity::Notice && (counts_at_once || lasting.has(self))
     }

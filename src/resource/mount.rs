@@ -381,7 +381,7 @@ impl Resource for Mount<'_> {
 
     fn foresee(&self, cx: &Context<'_>) -> Result<(), Fault> {
         let directory = Path::new(self.directory);
-        // What lies there now will be covered.
+        // An earlier mount of the service will hide the directory that is there now.
         let is_in_earlier = cx.task.mounts.iter().any(|[_, outer]| directory.starts_with(mount_point::resolve(outer)));
         if !is_in_earlier {
             mount_point::could_create(directory).map_err(|errno| self.no_directory(errno, cx))?;

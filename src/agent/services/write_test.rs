@@ -16,7 +16,7 @@ const HANGS_MS: u64 = 2_000;
 pub struct WriteTest {
     /// The socket of the process that writes, and when it began. The stop of the mount ends it like any other user.
     under_way: Option<(OwnedFd, u64)>,
-    /// What is known to be wrong.
+    /// The fault that the last test write has shown, if any.
     fault: Option<Fault>,
 }
 

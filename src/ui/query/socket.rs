@@ -159,7 +159,7 @@ impl<'a> SocketQuery<'a> {
         match self {
             SocketQuery::Console(Query::Do(_) | Query::May(_)) | SocketQuery::Verdict(_) => true,
             SocketQuery::Forced(_) | SocketQuery::ConfigPut(..) | SocketQuery::ConfigApply(_) => true,
-            // It is a step of `config apply`, and its answer depends on the secrets.
+            // This query is a step of `config apply`, and the answer depends on the secret keys.
             SocketQuery::ConfigEquals(_) => true,
             SocketQuery::Installed(_) | SocketQuery::SystemUp | SocketQuery::SystemDown => true,
             SocketQuery::Console(_) | SocketQuery::MayMount | SocketQuery::Mount(_) | SocketQuery::DataDisks => false,

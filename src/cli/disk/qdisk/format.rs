@@ -42,7 +42,7 @@ pub struct Wanted {
     pub file_sector: u32,
     /// The new header.
     pub header: Header,
-    /// What the agents demand of the disk. Its key signs the header.
+    /// The values that agents require in the header, and the key that signs the header.
     pub expect: Expect,
     /// Overwrite existing data.
     pub force: bool,

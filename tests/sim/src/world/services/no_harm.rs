@@ -70,7 +70,7 @@ impl Lasting {
 enum Command {
     Request(NodeId, ServiceRequest),
     Leave(NodeId),
-    /// Of a node that was off before the fault.
+    /// Boots a node that was off before the fault.
     Boot(NodeId),
     /// A change that touches no resource.
     Apply,
