@@ -280,3 +280,17 @@ pub(super) fn staggered_shutdowns_end_soon() {
         }
     }
 }
+
+/// TRUTH: a required unit is stopped, and the service goes on. A request does not make the service count as down.
+pub(super) fn truth_request_beside_an_inactive_requirement() {
+    let spec = ServiceSpec { nodes: web(&[2]).nodes, ..crate::world::service_spec(web(&[2]).id, 4..8) };
+    let mut world = booting(Options { timing: TIMING, ..Options::calm(3, true) }, &[spec]);
+    reach(&mut world, "it runs", |world| !world.answering(7).is_empty());
+    wait(&mut world, 10 * S);
+    world.add_defect(Defect::CheckSays(quorate::base::service::Fault::Inactive), set(&[2]), 4, FOREVER);
+    wait(&mut world, 60 * S);
+    command(&mut world, Verb::Freeze, 0);
+    command(&mut world, Verb::Thaw, 0);
+    assert!(!world.troubles_after(node(1), 200 * S).contains(Trouble::ServiceDown));
+    assert_eq!(world.answering(7), set(&[2]));
+}

@@ -482,6 +482,7 @@ macro_rules! each_directed_scenario {
             node_joins_while_the_coordinator_lends_its_vote,
             service_fails_over_while_the_coordinator_lends_its_vote,
             staggered_shutdowns_end_soon,
+            truth_request_beside_an_inactive_requirement,
         }
     };
 }

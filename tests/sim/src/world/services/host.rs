@@ -329,6 +329,7 @@ impl World {
             _ if has(Defect::Broken) => Fault::Exit(127),
             Probe if is_required(job.resource) && has(Defect::NotMounted) && is_fresh => Fault::MountUnderWay,
             _ if is_required(job.resource) && has(Defect::NotMounted) => Fault::NotMounted,
+            _ if is_required(job.resource) && has(Defect::CheckSays(Fault::Inactive)) => Fault::Inactive,
             _ if is_required(job.resource) => return Some(Outcome::Done),
             Probe if held.is_some() || has(Defect::SaysRunning) => {
                 return Some(if is_mount(job.resource) { Outcome::FoundExclusive } else { Outcome::Found });
