@@ -49,7 +49,7 @@ impl Node {
         match message {
             Message::Greeting { known_incarnation, seen_ms_ago } => {
                 if has_started && !cx.has_incarnation() {
-                    state.startup.record_greeting(cx, *seen_ms_ago, step);
+                    state.startup.record_greeting(cx, from, *seen_ms_ago, step);
                 }
                 self.on_known_incarnation(*known_incarnation, step);
             }

@@ -3,6 +3,7 @@
 //! The running machine stays a member; the starting one neither chooses an incarnation nor writes to a shared disk.
 //! There are two signs of a clone: peers report recent frames from this node, or its quorum disk slot keeps changing.
 //! Both also occur briefly after a reset of this machine, so they must persist for `CLONE_PROOF_MS` to prove a clone.
+//! One witness must see them all: a peer that resumes from a pause takes an old frame for a new one, but only once.
 
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::cx::Cx;
@@ -14,11 +15,21 @@ use crate::disk::SlotRead;
 /// then.
 const CLONE_PROOF_MS: u64 = 15_000;
 
+/// An uninterrupted series of signs of a clone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct Signs {
+    /// The peer that has reported them, or this node if it has seen them in its slot.
+    witness: NodeId,
+    first_ms: u64,
+    last_ms: u64,
+}
+
 /// The answers that this node has got since it started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Startup {
-    /// Times of the first and the last sign of a clone in an uninterrupted series.
-    signs_ms: Option<(u64, u64)>,
+    signs: Option<Signs>,
+    /// The last sign of any witness, or the last change of this node's slot in either direction.
+    suspected_ms: Option<u64>,
     /// A member has reported that it gets no heartbeats from another machine with this node's id.
     peer_sees_none: bool,
     /// Until this time, the machine last heard under this node's id may be merely paused rather than off.
@@ -31,21 +42,18 @@ pub struct Startup {
     slot_sequence: Option<u64>,
     /// The highest sequence that any read has shown.
     slot_sequence_max: Option<u64>,
-    /// When the slot last changed, in either direction.
-    slot_changed_ms: Option<u64>,
 }
 
 impl Startup {
     /// Is this machine a proven clone? If so, it stays out of the cluster until its next boot. Otherwise it would
     /// replace the original as soon as that reboots.
     pub fn clone_proven(&self) -> bool {
-        self.signs_ms.is_some_and(|(first_ms, last_ms)| last_ms - first_ms >= CLONE_PROOF_MS)
+        self.signs.is_some_and(|signs| signs.last_ms - signs.first_ms >= CLONE_PROOF_MS)
     }
 
     /// Does another machine seem to run as this node right now?
     pub fn clone_suspected(&self, cx: &Cx) -> bool {
-        let last_ms = self.signs_ms.map(|(_, last_ms)| last_ms).max(self.slot_changed_ms);
-        let recent = last_ms.is_some_and(|last_ms| cx.now_ms <= last_ms + cx.suspect_ms());
+        let recent = self.suspected_ms.is_some_and(|last_ms| cx.now_ms <= last_ms + cx.suspect_ms());
         recent || self.clone_proven()
     }
 
@@ -81,10 +89,10 @@ impl Startup {
     }
 
     /// Records a member's report of how long ago it last saw this node; `None` if never.
-    pub fn record_greeting(&mut self, cx: &Cx, seen_ms_ago: Option<u32>, step: &mut Step<'_>) {
+    pub fn record_greeting(&mut self, cx: &Cx, from: NodeId, seen_ms_ago: Option<u32>, step: &mut Step<'_>) {
         let last_seen_ms = seen_ms_ago.and_then(|ago_ms| cx.now_ms.checked_sub(ago_ms.into()));
         match last_seen_ms.filter(|last_seen_ms| *last_seen_ms > cx.started_ms) {
-            Some(last_seen_ms) => self.record_sign(cx, last_seen_ms, step),
+            Some(last_seen_ms) => self.record_sign(cx, from, last_seen_ms, step),
             // A clone sends in every heartbeat interval, so by now the member would have heard it, unless it is paused.
             None => {
                 let reported_ms = seen_ms_ago.filter(|_| !self.was_stalled).map_or(0, u64::from);
@@ -107,24 +115,29 @@ impl Startup {
         }
         let sequence = own.valid().map(|slot| slot.sequence);
         if self.slot_sequence.is_some() && sequence.is_some() && sequence != self.slot_sequence {
-            self.slot_changed_ms = Some(cx.now_ms);
+            self.suspected_ms = Some(cx.now_ms);
             if sequence > self.slot_sequence_max {
-                self.record_sign(cx, cx.now_ms, step);
+                self.record_sign(cx, cx.me(), cx.now_ms, step);
             }
         }
         (self.slot_sequence, self.slot_sequence_max) = (sequence, sequence.max(self.slot_sequence_max));
     }
 
-    fn record_sign(&mut self, cx: &Cx, at_ms: u64, step: &mut Step<'_>) {
-        // A longer gap than this begins a new series. A single late sign proves nothing: a peer that was stalled may
-        // take an old frame for a new one.
-        let gap_ms = cx.suspect_ms();
-        let continues =
-            |(first_ms, last_ms): &(u64, u64)| (first_ms.saturating_sub(gap_ms)..=last_ms + gap_ms).contains(&at_ms);
-        let (first_ms, last_ms) = self.signs_ms.filter(continues).unwrap_or((at_ms, at_ms));
-        let was_proven = self.clone_proven();
-        self.signs_ms = Some((first_ms.min(at_ms), last_ms.max(at_ms)));
-        if !was_proven && self.clone_proven() {
+    fn record_sign(&mut self, cx: &Cx, witness: NodeId, at_ms: u64, step: &mut Step<'_>) {
+        self.suspected_ms = self.suspected_ms.max(Some(at_ms));
+        if self.clone_proven() {
+            return;
+        }
+        match &mut self.signs {
+            Some(signs) if at_ms <= signs.last_ms + cx.suspect_ms() => {
+                if signs.witness == witness {
+                    signs.last_ms = signs.last_ms.max(at_ms);
+                }
+            }
+            // A gap begins a new series.
+            _ => self.signs = Some(Signs { witness, first_ms: at_ms, last_ms: at_ms }),
+        }
+        if self.clone_proven() {
             step.trace(Trace::CloneNode(cx.me()));
         }
     }
@@ -143,9 +156,22 @@ mod tests {
     fn signs_with_a_long_gap_prove_no_clone() {
         let (cx, mut startup) = (Cx::of_test(2), Startup::default());
         for at_ms in [100, 100 + CLONE_PROOF_MS] {
-            Step::of_test(0, |step| startup.record_sign(&cx, at_ms, step));
+            Step::of_test(0, |step| startup.record_sign(&cx, cx.me(), at_ms, step));
         }
         assert!(!startup.clone_proven());
+    }
+
+    #[test]
+    fn peers_that_each_report_one_old_frame_prove_no_clone() {
+        for (peers, is_proof) in [(40, false), (1, true)] {
+            let (mut cx, mut startup) = (Cx::of_test(2), Startup::default());
+            for report in 0..40 {
+                cx.now_ms = 100 + u64::from(report) * cx.suspect_ms() * 9 / 10;
+                let from = NodeId::new(2 + report % peers).expect("it is an id");
+                Step::of_test(0, |step| startup.record_greeting(&cx, from, Some(0), step));
+            }
+            assert_eq!((startup.clone_suspected(&cx), startup.clone_proven()), (true, is_proof));
+        }
     }
 
     #[test]
