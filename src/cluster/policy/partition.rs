@@ -90,7 +90,9 @@ pub(super) fn tie_is_open(
         // A switch that hangs, and then restarts, takes this node's link together with the rival's.
         let news_ms = if own.grade == Some(Grade::Unknown) { outage.peer_unlinked_ms() } else { 0 };
         let is_untested = !cx.needs_heuristics() && cx.uplink.tested_ms < doubted_ms.max(news_ms);
-        let end_ms = since_ms.max(outage.ports_return_by_ms(doubted_ms)) + wait_ms;
+        // `since_ms` begins anew with each term and after each stall, which must not prolong an outage.
+        let lost_ms = since_ms.min(detector.alive_until_ms(cx, node).unwrap_or(since_ms));
+        let end_ms = lost_ms.max(outage.ports_return_by_ms(doubted_ms)) + wait_ms;
         // If the tie ended for the whole side at once, its nodes would refuse each other, and begin to wait again.
         is_untested || cx.now_ms < end_ms + turns_before * cx.suspect_ms()
     })

@@ -294,3 +294,18 @@ pub(super) fn truth_request_beside_an_inactive_requirement() {
     assert!(!world.troubles_after(node(1), 200 * S).contains(Trouble::ServiceDown));
     assert_eq!(world.answering(7), set(&[2]));
 }
+
+/// S7: the wait of a blind tie counts from the loss of the rival, even if the stronger side stalls meanwhile.
+pub(super) fn s7_stall_does_not_prolong_a_tie() {
+    let options =
+        Options { timing: TIMING, faults_for: 1_000 * S, heuristics: false, router: false, ..Options::calm(2, true) };
+    let (mut world, leader, others) = all_in(options);
+    wait(&mut world, 10 * S);
+    world.cut(&[leader], &others, true);
+    wait(&mut world, 200 * S);
+    assert_eq!(led_by(&world, leader).unwrap().members, set(&[1, 2]), "not reached: a tie");
+    world.pause(leader, true);
+    wait(&mut world, 3500 * MS);
+    world.resume(leader);
+    assert!(world.run_until(120 * S, |world| world.all_in(NodeSet::of(leader))), "the wait has begun again");
+}

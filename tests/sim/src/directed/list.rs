@@ -483,6 +483,7 @@ macro_rules! each_directed_scenario {
             service_fails_over_while_the_coordinator_lends_its_vote,
             staggered_shutdowns_end_soon,
             truth_request_beside_an_inactive_requirement,
+            s7_stall_does_not_prolong_a_tie,
         }
     };
 }
