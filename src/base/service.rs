@@ -304,6 +304,8 @@ pub enum Obstacle {
     NoDisk(u8),
     /// A probe has failed, the link is down, or the node pauses after the service has failed there.
     Failed(Failure),
+    /// A probe has timed out, and is being repeated (rule S11).
+    Probing,
 }
 
 impl Obstacle {

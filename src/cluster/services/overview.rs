@@ -344,7 +344,7 @@ impl Overview<'_> {
             (Verb::Move, None) => request.node = Some(self.best(service).ok_or(ServiceRefused::NowhereElse)?),
             (Verb::Start | Verb::Move, Some(node)) => match self.obstacle(service, node) {
                 // The request makes the node forget these, and probe again.
-                None | Some(Obstacle::Failed(_) | Obstacle::StoppedHere) => {}
+                None | Some(Obstacle::Failed(_) | Obstacle::StoppedHere | Obstacle::Probing) => {}
                 Some(obstacle) => return Err(ServiceRefused::Cannot(node, obstacle)),
             },
             // Starting a service that runs where it was moved to must not let it fail back.

@@ -31,7 +31,8 @@ pub(super) struct Planner {
 
 /// The members that are still booting, as far as this service goes.
 fn booting(service: usize, overview: &Overview<'_>) -> NodeSet {
-    let boots = |node: &NodeId| overview.report(service, *node).obstacle == Some(Obstacle::Booting);
+    let boots =
+        |node: &NodeId| matches!(overview.report(service, *node).obstacle, Some(Obstacle::Booting | Obstacle::Probing));
     overview.view.members.iter().filter(boots).collect()
 }
 
@@ -137,7 +138,9 @@ impl Planner {
     fn expire(&mut self, directive: &mut Directive, service: usize, overview: &Overview<'_>, cx: &Context<'_>) {
         let tainted = overview.tainted(service);
         directive.moved_to.take_if(|node| {
-            let cannot = overview.obstacle(service, *node).is_some() || !tainted.without(NodeSet::of(*node)).is_empty();
+            // A probe that is repeated may still pass.
+            let has_obstacle = overview.obstacle(service, *node).is_some_and(|it| it != Obstacle::Probing);
+            let cannot = has_obstacle || !tainted.without(NodeSet::of(*node)).is_empty();
             let may_own = overview.owners(service).union(overview.unsure(service));
             !may_own.contains(*node) && (cannot || !overview.stuck_strays(service).is_empty())
         });

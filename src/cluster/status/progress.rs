@@ -60,7 +60,7 @@ pub fn of_start(service: &ServiceStatus<'_>, target: Option<NodeId>) -> Progress
     let is_target = |node: &NodeId| target.is_none_or(|target| target == *node);
     let may_run = |node| match service.obstacle(node) {
         _ if !service.tainted().is_subset(NodeSet::of(node)) => false,
-        None | Some(Obstacle::Booting | Obstacle::OldConfig) => true,
+        None | Some(Obstacle::Booting | Obstacle::Probing | Obstacle::OldConfig) => true,
         // The node is probing again.
         Some(Obstacle::Failed(_)) => service.report(node).state == State::Unknown,
         Some(_) => false,

@@ -212,6 +212,7 @@ impl Display for WithNames<'_, (ServiceId, NodeSet, Obstacle)> {
                 return write!(f, "`apart_from` keeps it away from {rival}; move or stop {rival}");
             }
             Obstacle::Booting => "still booting; if this persists, see `status` and quorate-services.service there",
+            Obstacle::Probing => "a probe has timed out there, and is being repeated",
             Obstacle::ShuttingDown => "shutting down or leaving, or quorate-services.service was stopped",
             Obstacle::OldConfig => {
                 let all = snapshot.agent.services.overview.iter().flat_map(|overview| overview.all_outdated());
@@ -238,6 +239,7 @@ pub const fn obstacle_kind(obstacle: Obstacle) -> &'static str {
         Obstacle::Drained => "drained",
         Obstacle::Apart(_) => "apart",
         Obstacle::Booting => "booting",
+        Obstacle::Probing => "probing",
         Obstacle::ShuttingDown => "shutting-down",
         Obstacle::OldConfig => "old-config",
         Obstacle::StoppedHere => "stopped-here",

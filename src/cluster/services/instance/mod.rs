@@ -223,7 +223,7 @@ impl Instance {
     /// The report on this service. `node_obstacle`: why this node can neither run it nor probe it.
     pub fn report(&self, node_obstacle: Option<Obstacle>, now_ms: u64) -> ServiceReport {
         let failed = self.history.pause.map(|(failure, _)| failure).or(self.unfit).map(Obstacle::Failed);
-        let failed = self.awaits_answer().then_some(Obstacle::Booting).or(failed);
+        let failed = self.awaited_answer().or(failed);
         let probing = self.state == State::Stopped && !self.probes.have_result() && node_obstacle.is_none();
         ServiceReport {
             state: if probing { State::Unknown } else { self.state },

@@ -31,7 +31,7 @@ impl Instance {
         let is_due = |index: &usize| cx.now_ms >= self.due_ms[*index];
         let (operation, index) = match self.state {
             State::Unknown | State::Stopped | State::Found => {
-                let urgent = urgent || self.awaits_answer();
+                let urgent = urgent || self.awaited_answer().is_some();
                 (Operation::Probe, self.probes.due(urgent, cx.now_ms).filter(|_| node_obstacle.is_none()))
             }
             // During a pause, the resources before the one that has failed are looked after as if the service ran.
@@ -51,14 +51,14 @@ impl Instance {
         }
     }
 
-    /// Rules S10 and S11: until a required mount or a late probe has had its time, the node is still booting as far as
-    /// this service goes. So it is neither chosen nor waited for.
-    pub(super) fn awaits_answer(&self) -> bool {
-        match self.unfit.map(|failure| failure.fault) {
-            Some(Fault::MountUnderWay) => true,
-            // The finding of a node that boots would count without a second round.
-            Some(Fault::Late) => self.finding().is_none(),
-            _ => false,
+    /// Rules S10 and S11: until a required mount or a late probe has had its time, the node has not failed. It is not
+    /// chosen for the service meanwhile.
+    pub(super) fn awaited_answer(&self) -> Option<Obstacle> {
+        match self.unfit?.fault {
+            Fault::MountUnderWay => Some(Obstacle::Booting),
+            // With this obstacle, a finding would count without a second round.
+            Fault::Late if self.finding().is_none() => Some(Obstacle::Probing),
+            _ => None,
         }
     }
 

@@ -1,7 +1,8 @@
 //! Routine commands beside one fault: they stop nothing that would have run, and reset nobody.
 
 use quorate::base::directives::Verb;
-use quorate::base::service::Operation::{Start, Stop};
+use quorate::base::service::Obstacle;
+use quorate::base::service::Operation::{Probe, Start, Stop};
 use quorate::cluster::leaving::Manner;
 use quorate::cluster::services::spec::ServiceSpec;
 use quorate::config::TIMING;
@@ -308,4 +309,14 @@ pub(super) fn s7_stall_does_not_prolong_a_tie() {
     wait(&mut world, 3500 * MS);
     world.resume(leader);
     assert!(world.run_until(120 * S, |world| world.all_in(NodeSet::of(leader))), "the wait has begun again");
+}
+
+/// S11: a move waits for a probe of its target that is repeated, and the service runs meanwhile.
+pub(super) fn s11_move_waits_for_a_repeated_probe() {
+    let mut world = running(&[web(&[2, 3])]);
+    world.add_defect(Defect::Hangs(Probe), set(&[3]), DAEMON, 12 * S);
+    command(&mut world, Verb::Move, 3);
+    stays(&mut world, 10 * S);
+    assert_eq!(world.report_of(node(3), 0).unwrap().obstacle, Some(Obstacle::Probing), "not reached: a late probe");
+    arrives(&mut world, 3);
 }

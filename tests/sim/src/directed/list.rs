@@ -484,6 +484,7 @@ macro_rules! each_directed_scenario {
             staggered_shutdowns_end_soon,
             truth_request_beside_an_inactive_requirement,
             s7_stall_does_not_prolong_a_tie,
+            s11_move_waits_for_a_repeated_probe,
         }
     };
 }

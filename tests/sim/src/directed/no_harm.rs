@@ -520,7 +520,7 @@ pub(super) fn s11_late_probe_is_repeated() {
     world.add_defect(Defect::Hangs(Probe), set(&[3]), DAEMON, FOREVER);
     reach(&mut world, "a probe has begun", |world| !times(world, Probe, DAEMON).is_empty());
     wait(&mut world, 20 * S);
-    assert_eq!((obstacle(&world), warning(&world, 3)), (Some(Obstacle::Booting), Some(Fault::TimedOut)));
+    assert_eq!((obstacle(&world), warning(&world, 3)), (Some(Obstacle::Probing), Some(Fault::TimedOut)));
     assert_eq!(world.answering(ADDRESS), set(&[2]));
     let mut recovered = world.clone();
     recovered.repair_resources();
