@@ -319,6 +319,23 @@ impl Overview<'_> {
         !self.directive(service).flags.contains(Flags::STOPPED) && !self.holders(service).iter().any(is_well)
     }
 
+    /// Rule S8: a running service is not stopped for a restart if no node could start it afterwards.
+    fn check_restart(&self, service: usize) -> Result<(), ServiceRefused> {
+        let runs = |node: &NodeId| self.report(service, *node).state == State::Running;
+        let Some(owner) = self.owners(service).iter().find(runs) else { return Ok(()) };
+        let has_old_config = |node: &NodeId| self.report(service, *node).obstacle == Some(Obstacle::OldConfig);
+        if let Some(node) = self.view.members.iter().find(has_old_config) {
+            return Err(ServiceRefused::Cannot(node, Obstacle::OldConfig));
+        }
+        let Some(obstacle) = self.barred(service, owner).or(self.report(service, owner).obstacle) else {
+            return Ok(());
+        };
+        match self.best_among(service, may_start(self.view.members, self.tainted(service))) {
+            Some(_) => Ok(()),
+            None => Err(ServiceRefused::Cannot(owner, obstacle)),
+        }
+    }
+
     /// Checks an operator's request, and chooses the node for a move that names none.
     ///
     /// # Errors
@@ -341,6 +358,7 @@ impl Overview<'_> {
             return Err(ServiceRefused::Tainted(node));
         }
         match (request.verb, request.node) {
+            (Verb::Restart, _) => self.check_restart(service)?,
             (Verb::Move, None) => request.node = Some(self.best(service).ok_or(ServiceRefused::NowhereElse)?),
             (Verb::Start | Verb::Move, Some(node)) => match self.obstacle(service, node) {
                 // The request makes the node forget these, and probe again.

@@ -320,3 +320,15 @@ pub(super) fn s11_move_waits_for_a_repeated_probe() {
     assert_eq!(world.report_of(node(3), 0).unwrap().obstacle, Some(Obstacle::Probing), "not reached: a late probe");
     arrives(&mut world, 3);
 }
+
+/// S8: a service runs beside an inactive requirement. It could start nowhere, so its restart is refused.
+pub(super) fn s8_restart_without_a_place_is_refused() {
+    let spec = ServiceSpec { nodes: web(&[2]).nodes, ..crate::world::service_spec(WEB, 4..8) };
+    let mut world = booting(Options { timing: TIMING, ..Options::calm(3, true) }, &[spec]);
+    reach(&mut world, "it runs", |world| !world.answering(7).is_empty());
+    wait(&mut world, 10 * S);
+    assert!(world.clone().request_service(node(1), request(Verb::Restart, 0)));
+    world.add_defect(Defect::CheckSays(quorate::base::service::Fault::Inactive), set(&[2]), 4, FOREVER);
+    wait(&mut world, 60 * S);
+    assert!(!world.request_service(node(1), request(Verb::Restart, 0)), "the restart is accepted");
+}
