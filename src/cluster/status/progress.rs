@@ -3,7 +3,7 @@
 use super::service::{Condition, ServiceStatus};
 use super::{Stage, Status};
 use crate::base::directives::{Flags, ServiceRequest, Verb};
-use crate::base::service::{Obstacle, ServiceReport, State};
+use crate::base::service::{Obstacle, Operation, Order, ServiceReport, State};
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::services::Overview;
 use Progress::{Done, Failed, Waiting};
@@ -68,17 +68,28 @@ pub fn of_start(service: &ServiceStatus<'_>, target: Option<NodeId>) -> Progress
     // The give-up that a standby keeps of an old failure bars only a fail-back.
     let is_untried = |report: ServiceReport| report.give_ups == 0 || (target.is_none() && report.failure.is_none());
     // A start that is under way gets its time, however often it has failed before.
-    let starting = if service.condition() == Condition::Starting { service.holders() } else { NodeSet::EMPTY };
+    let starting = if is_in_progress(service, Condition::Starting) { service.holders() } else { NodeSet::EMPTY };
     let candidates = service.nodes_with(is_untried).union(starting);
     if service.has(Flags::STOPPED | Flags::FROZEN) || stays_stuck(service) {
         Failed
     } else if service.condition() == Condition::Running && service.owner().as_ref().is_some_and(is_target) {
         Done
-    } else if service.condition() == Condition::Stopping || candidates.iter().filter(is_target).any(may_run) {
+    } else if is_in_progress(service, Condition::Stopping) || candidates.iter().filter(is_target).any(may_run) {
         Waiting
     } else {
         Failed
     }
+}
+
+/// Is the service starting or stopping, other than in a crash loop? An owner that has given the service up and has no
+/// successor restarts it for ever.
+fn is_in_progress(service: &ServiceStatus<'_>, condition: Condition) -> bool {
+    let keeps_crashing = |owner| {
+        let report = service.report(owner);
+        let has_crashed = report.failure.is_some_and(|failure| failure.operation == Operation::Check);
+        has_crashed && report.give_ups > 1 && report.obstacle.is_none() && service.order() == Order::Run(owner)
+    };
+    service.condition() == condition && !service.owner().is_some_and(keeps_crashing)
 }
 
 /// This service's part in a drain of the node, or in the end of one. A drain is done when the node holds nothing, and
@@ -90,6 +101,6 @@ pub fn of_drain(drain: bool, node: NodeId, service: &ServiceStatus<'_>) -> Progr
         let stays = state == State::Found || is_frozen || stays_stuck(service) || service.tainted().contains(node);
         return if stays { Failed } else { Waiting };
     }
-    let is_starting = service.condition() == Condition::Starting && !is_frozen;
+    let is_starting = is_in_progress(service, Condition::Starting) && !is_frozen;
     if is_starting || of_start(service, None) == Waiting { Waiting } else { Done }
 }

@@ -5,6 +5,7 @@ use quorate::base::service::Obstacle;
 use quorate::base::service::Operation::{Probe, Start, Stop};
 use quorate::cluster::leaving::Manner;
 use quorate::cluster::services::spec::ServiceSpec;
+use quorate::cluster::status::progress::Progress;
 use quorate::config::TIMING;
 use quorate::health::Trouble;
 
@@ -331,4 +332,16 @@ pub(super) fn s8_restart_without_a_place_is_refused() {
     world.add_defect(Defect::CheckSays(quorate::base::service::Fault::Inactive), set(&[2]), 4, FOREVER);
     wait(&mut world, 60 * S);
     assert!(!world.request_service(node(1), request(Verb::Restart, 0)), "the restart is accepted");
+}
+
+/// TRUTH: the restart of a daemon that keeps crashing fails when every node has tried, and never succeeds.
+pub(super) fn truth_restart_of_a_crash_loop_fails() {
+    for nodes in [&[2][..], &[2, 1]] {
+        let mut world = shipped(2, true, &[web(nodes)]);
+        world.add_defect(Defect::Crashes, set(&[1, 2]), DAEMON, FOREVER);
+        let restart = request(Verb::Restart, 0);
+        assert!(world.request_service(node(1), restart));
+        world.run_until(90 * S, |world| world.answer_to(node(1), restart) != Some(Progress::Waiting));
+        assert_eq!(world.answer_to(node(1), restart), Some(Progress::Failed));
+    }
 }

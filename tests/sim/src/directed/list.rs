@@ -486,6 +486,7 @@ macro_rules! each_directed_scenario {
             s7_stall_does_not_prolong_a_tie,
             s11_move_waits_for_a_repeated_probe,
             s8_restart_without_a_place_is_refused,
+            truth_restart_of_a_crash_loop_fails,
         }
     };
 }

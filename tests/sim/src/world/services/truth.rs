@@ -136,7 +136,7 @@ impl World {
     }
 
     /// The answer of a command that waits on node `by`, once a view has carried its request out.
-    pub(super) fn answer_to(&self, by: NodeId, request: ServiceRequest) -> Option<Progress> {
+    pub fn answer_to(&self, by: NodeId, request: ServiceRequest) -> Option<Progress> {
         let (core, status) = (self.machines[by.index()].node.as_ref()?, self.status_of(by)?);
         let overview = core.service_overview()?;
         let is_carried_out = overview.view.directives.last.is_some_and(|last| (last.by, last.request) == (by, request));
