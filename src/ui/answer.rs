@@ -75,6 +75,7 @@ pub fn answer(line: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::
         SocketQuery::HooksDone => plain(out, |text| hooks_done(snapshot, text)),
         SocketQuery::Progress(command) => plain(out, |text| progress::answer(&command, snapshot, text)),
         SocketQuery::Settled(name) => plain(out, |text| progress::settled(name, snapshot, text)),
+        SocketQuery::Runs(name) => plain(out, |text| progress::runs(name, snapshot, text)),
         SocketQuery::Verdict(command) => {
             let (code, message) = rgmanager::verdict(&command, snapshot);
             as_rhcs(code, |text| text.write_str(message), out)

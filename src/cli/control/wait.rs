@@ -33,6 +33,9 @@ pub struct WaitCommand {
     /// as --active, then until this service runs, unless it is stopped or frozen; exit code 1 if no member can run it
     #[argh(option)]
     pub service: Option<String>,
+    /// with --service: exit code 1 once the service has failed on every node, although the nodes try again
+    #[argh(switch)]
+    pub fail_early: bool,
     /// seconds to wait in all (default: for ever)
     #[argh(option)]
     pub timeout: Option<u64>,
@@ -68,7 +71,8 @@ impl WaitCommand {
     }
 
     fn await_service(&self, name: &str, mut wait: Wait<'_>) -> Exit {
-        let reply = wait.until_done(Client::new(self.socket.as_deref()), || SocketQuery::Settled(name));
+        let query = || if self.fail_early { SocketQuery::Settled(name) } else { SocketQuery::Runs(name) };
+        let reply = wait.until_done(Client::new(self.socket.as_deref()), query);
         finish("quorate wait", reply.map(|reply: Reply| print_text(reply.text.trim_end())).map(|()| Exit::Ok))
     }
 

@@ -131,7 +131,7 @@ done
 [ -z "$agent" ] || quorate wait --disks --timeout 0 || [ $? != 7 ] || echo disk-pending
 service=$(sed -n 's/^# setup: service = \([^:]*\):.*/\1/p' /etc/quorate/cluster.toml)
 if [ -n "$agent" ] && [ -n "$service" ]; then
-	quorate wait --service "$service" --timeout 0 >/dev/null
+	quorate wait --service "$service" --fail-early --timeout 0 >/dev/null
 	case $? in
 	1) fact "service-failed $service" ;;
 	7) echo service-pending ;;

@@ -438,7 +438,7 @@ impl Planner<'_> {
             && joins(&self.machines[0])
             && (self.machines[0].has("service-pending") || !self.machines.iter().any(|machine| machine.has("member")))
         {
-            let command = format!("quorate wait --service {service} --timeout 300");
+            let command = format!("quorate wait --service {service} --fail-early --timeout 300");
             plan.on(0, &format!("Wait for service {service}"), Action::Run, command);
         }
         let Some(directory) = &self.storage.choices.gfs2 else { return };

@@ -34,6 +34,8 @@ pub enum SocketQuery<'a> {
     Progress(ServiceCommand),
     /// Has the active configuration taken effect on this service?
     Settled(&'a str),
+    /// As `Settled`, but a service that has failed is waited for as long as a node tries it again.
+    Runs(&'a str),
     /// Would this request be accepted? A `reply::Rhcs`, as from `clusvcadm`.
     Verdict(ServiceCommand),
     /// The state of a service: a `reply::Rhcs`, as from `clustat -s`.
@@ -123,6 +125,8 @@ impl<'a> SocketQuery<'a> {
                     SocketQuery::ServiceState(name.try_into().ok()?)
                 } else if let Some(name) = line.strip_prefix("settled ") {
                     SocketQuery::Settled(name)
+                } else if let Some(name) = line.strip_prefix("runs ") {
+                    SocketQuery::Runs(name)
                 } else if let Some(command) = line.strip_prefix("verdict ") {
                     SocketQuery::Verdict(service_command(command)?)
                 } else if let Some(directory) = line.strip_prefix("mount ") {
@@ -165,7 +169,10 @@ impl<'a> SocketQuery<'a> {
             SocketQuery::Console(_) | SocketQuery::MayMount | SocketQuery::Mount(_) | SocketQuery::DataDisks => false,
             SocketQuery::Reached(_) | SocketQuery::Fenced(..) | SocketQuery::Answered(_) | SocketQuery::Left => false,
             SocketQuery::EventsSince(_) | SocketQuery::IsActive(_) | SocketQuery::ConfigRunning => false,
-            SocketQuery::Progress(_) | SocketQuery::Settled(_) | SocketQuery::ServiceState(_) => false,
+            SocketQuery::Progress(_)
+            | SocketQuery::Settled(_)
+            | SocketQuery::Runs(_)
+            | SocketQuery::ServiceState(_) => false,
             SocketQuery::HooksDone => false,
         }
     }
@@ -191,6 +198,7 @@ impl Display for SocketQuery<'_> {
             SocketQuery::Answered(ms) => write!(f, "answered {ms}"),
             SocketQuery::Progress(command) => write!(f, "progress {command}"),
             SocketQuery::Settled(name) => write!(f, "settled {name}"),
+            SocketQuery::Runs(name) => write!(f, "runs {name}"),
             SocketQuery::Verdict(command) => write!(f, "verdict {command}"),
             SocketQuery::ServiceState(name) => write!(f, "service-state {name}"),
             SocketQuery::ConfigRunning => f.write_str("config running"),

@@ -111,6 +111,13 @@ pub fn settled(name: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outc
     describe(progress, &row, None, out)
 }
 
+/// Answers a client that waits until this service runs, also between two attempts at its start.
+pub fn runs(name: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
+    let state = settled(name, snapshot, out)?;
+    let is_tried_again = Row::named(snapshot, name).is_some_and(|row| progress::is_tried_again(&row));
+    Ok(if state == api::State::Failed && is_tried_again { api::State::Waiting } else { state })
+}
+
 fn all_know(snapshot: &Snapshot<'_>) -> bool {
     snapshot.agent.services.overview.is_some_and(|overview| progress::all_know(snapshot.status, &overview))
 }

@@ -445,3 +445,14 @@ fn the_answers_about_32_services_on_64_nodes_fit_their_buffer() {
         assert!(bytes < socket::ANSWER_BYTES_MAX, "{line}: {bytes} bytes");
     }
 }
+
+#[test]
+fn wait_does_not_fail_between_two_attempts_at_a_start() {
+    let mut world = World::new();
+    world.is(1, State::Stopped);
+    for id in 1..=5 {
+        world.unable(id, REFUSED).and(|w| (w.report(id).give_ups, w.report(id).failure) = (1, Some(REFUSED)));
+    }
+    let state = |line| world.with_snapshot(|snapshot| scene::reply::<()>(line, snapshot)).state;
+    assert_eq!([state("settled web"), state("runs web")], [quorate::api::State::Failed, quorate::api::State::Waiting]);
+}
