@@ -38,6 +38,11 @@ pub enum Verb {
 }
 
 impl Verb {
+    /// True if the operator may have repaired something before this request, so that earlier failures are forgotten.
+    pub const fn forgets_failures(self) -> bool {
+        matches!(self, Verb::Start | Verb::Move | Verb::Restart | Verb::Thaw)
+    }
+
     /// All verbs, in the order of their numbers.
     pub const ALL: [Verb; 13] = {
         use Verb::*;

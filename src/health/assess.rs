@@ -128,7 +128,7 @@ fn grace_while_down_ms(service: &ServiceStatus<'_>) -> Option<u64> {
 
 fn service_faults(service: &ServiceStatus<'_>, emit: Emit<'_>) {
     let index = service.index();
-    if !service.failed_on().is_empty() {
+    if !service.failed_recently_on().is_empty() {
         emit(Trouble::ServiceFault.after(0).of_service(index));
     }
     let owner_warns = service.owner().is_some_and(|owner| service.report(owner).warning.is_some());

@@ -2,13 +2,13 @@
 
 use super::context::{Context, Effects};
 use super::instance::{Instance, Supervised};
-use super::overview::{Overview, Reports};
+use super::overview::{DepartedFailures, Overview, Reports};
 use super::planner::Planner;
 use super::spec::ServiceSpec;
 use super::supervisor::{self, Supervisor};
 use crate::base::directives::{Amendment, ServiceRequest, Verb};
 use crate::base::limits::NODES_MAX;
-use crate::base::service::{Outcome, Plan, State};
+use crate::base::service::{Failure, Outcome, Plan, State};
 use crate::base::{Directives, NodeId, ServiceId, View, ViewId};
 use crate::cluster::event::{Op, SelfFence, System};
 use crate::cluster::trace::ServiceEvent;
@@ -33,6 +33,7 @@ pub struct Services {
     planner: Planner,
     supervisor: Supervisor,
     reports: Reports,
+    departed_failures: DepartedFailures,
     /// No report has shown a service as held yet.
     first_start: bool,
     /// The request of this node's operator, and when it expires.
@@ -58,6 +59,7 @@ impl Services {
             planner: Planner::default(),
             supervisor: Supervisor::default(),
             reports: [None; NODES_MAX],
+            departed_failures: [None; _],
             first_start: true,
             request: None,
             send_ms: 0,
@@ -67,7 +69,8 @@ impl Services {
 
     /// The services of the cluster; `None` before this node is a member. `specs`: those of the view's configuration.
     pub fn overview<'a>(&'a self, specs: &'a [ServiceSpec]) -> Option<Overview<'a>> {
-        Some(Overview { view: self.view.as_ref()?, specs, reports: &self.reports, plan: self.plan })
+        let Services { view, reports, plan, departed_failures, .. } = self;
+        Some(Overview { view: view.as_ref()?, specs, reports, plan: *plan, departed_failures })
     }
 
     /// The resource of a service that this node is starting or stopping.
@@ -187,13 +190,16 @@ impl Services {
             self.follow_view(cx, effects)?;
         }
         self.poll_request(cx, effects);
+        for failure in &mut self.departed_failures {
+            failure.take_if(|(_, until_ms)| cx.now_ms >= *until_ms);
+        }
         self.learn_from_reports(cx);
         // With other members, a new plan waits for their reports. A node that is alone makes at most a few in a row.
         for _ in 0..PLANS_MAX {
-            let overview = Overview { view: cx.view, specs: cx.specs, reports: &self.reports, plan: self.plan };
+            let overview = under(cx, &self.reports, self.plan);
             self.supervisor.poll(&overview, self.system, cx, effects);
             self.update_report(cx);
-            let overview = Overview { view: cx.view, specs: cx.specs, reports: &self.reports, plan: self.plan };
+            let overview = under(cx, &self.reports, self.plan);
             self.first_start =
                 self.first_start && (0..cx.specs.len()).all(|service| overview.holders(service).is_empty());
             if cx.view.coordinator() != Some(cx.me) || cx.specs.is_empty() {
@@ -211,14 +217,26 @@ impl Services {
         self.planner = Planner::default();
         let Some(old) = self.view.replace(*cx.view) else { return Ok(()) };
         // The other reports stay, to be shown until new ones arrive.
-        for node in old.members.iter() {
-            if old.config != cx.view.config || !cx.view.has_member(node, old.incarnations.of(node)) {
-                self.reports[node.index()] = None;
-            }
+        if old.config != cx.view.config {
+            self.reports.fill(None);
+            self.departed_failures.fill(None);
+        }
+        for node in old.members.iter().filter(|node| !cx.view.has_member(*node, old.incarnations.of(*node))) {
+            self.drop_report(node, cx);
         }
         match cx.view.directives.last {
             Some(last) if old.directives.last != Some(last) => self.take_amendment(last, cx, effects),
             _ => Ok(()),
+        }
+    }
+
+    /// Drops the report of a former member. Its failures stay in the health, since its departure has repaired nothing.
+    fn drop_report(&mut self, node: NodeId, cx: &Context<'_>) {
+        let Some(report) = self.reports[node.index()].take() else { return };
+        for (service, spec) in cx.specs.iter().enumerate() {
+            if report.services[service].failure.is_some_and(Failure::is_fault) {
+                self.departed_failures[service] = Some((node, cx.now_ms + u64::from(spec.restart_window_ms)));
+            }
         }
     }
 
@@ -234,6 +252,11 @@ impl Services {
         self.request.take_if(|(own, _)| (cx.me, *own) == (by, request));
         if (request.verb, request.node) == (Verb::Drain, Some(cx.me)) {
             self.supervisor.instances.iter_mut().for_each(|instance| instance.leave_to_operator(request.force));
+        }
+        if let Some(service) = cx.specs.iter().position(|spec| spec.id == request.service)
+            && request.verb.forgets_failures()
+        {
+            self.departed_failures[service] = None;
         }
         let Some(instance) = self.supervisor.instance(request.service) else { return Ok(()) };
         // This node may learn of the order late, when those that were to take over are gone.
@@ -265,7 +288,7 @@ impl Services {
 
     /// Takes from the members' reports what needs no agreement: that a service has run, and an operator's `forget`.
     fn learn_from_reports(&mut self, cx: &Context<'_>) {
-        let overview = Overview { view: cx.view, specs: cx.specs, reports: &self.reports, plan: self.plan };
+        let overview = under(cx, &self.reports, self.plan);
         self.request.take_if(|(own, _)| own.verb == Verb::Forget && overview.outdated(own.service).is_empty());
         for instance in &mut self.supervisor.instances {
             match cx.specs.iter().position(|spec| spec.is_unchanged(&instance.spec)) {
@@ -293,7 +316,7 @@ impl Services {
     /// Begins the operations that are due, and returns this node's report if it has to be sent to the other members.
     /// Called once in a step, after `poll`.
     pub fn drive(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) -> Option<ServicesReport> {
-        let overview = Overview { view: cx.view, specs: cx.specs, reports: &self.reports, plan: self.plan };
+        let overview = under(cx, &self.reports, self.plan);
         for instance in &mut self.supervisor.instances {
             let urgent = overview.index(instance.spec.id).is_some_and(|service| overview.needs_a_place(service));
             instance.drive(supervisor::obstacle(instance, self.system, cx), urgent, cx, effects);
@@ -307,4 +330,9 @@ impl Services {
         self.send_ms = cx.now_ms + heartbeats * u64::from(cx.timing.heartbeat_ms);
         self.reports[cx.me.index()]
     }
+}
+
+/// The overview by which this node decides.
+fn under<'a>(cx: &Context<'a>, reports: &'a Reports, plan: Plan) -> Overview<'a> {
+    Overview { view: cx.view, specs: cx.specs, reports, plan, departed_failures: &[None; _] }
 }

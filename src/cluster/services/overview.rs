@@ -3,13 +3,16 @@
 
 use super::spec::ServiceSpec;
 use crate::base::directives::{Directive, Flags, ServiceRequest, Verb};
-use crate::base::limits::NODES_MAX;
+use crate::base::limits::{NODES_MAX, SERVICES_MAX};
 use crate::base::service::{Obstacle, OnStuck, Operation, Order, Plan, Record, ServiceReport, State};
 use crate::base::{NodeId, NodeSet, ServiceId, View};
 use crate::wire::ServicesReport;
 
 /// The latest report of each member, by node index.
 pub type Reports = [Option<ServicesReport>; NODES_MAX];
+
+/// By service: a former member on which it has failed, and until when that is told.
+pub type DepartedFailures = [Option<(NodeId, u64)>; SERVICES_MAX];
 
 /// A failing service moves only to a node with less than a quarter of this node's give-ups. So a fault that all nodes
 /// share moves it rarely.
@@ -26,6 +29,8 @@ pub struct Overview<'a> {
     pub reports: &'a Reports,
     /// The latest plan.
     pub plan: Plan,
+    /// By service: its last failure on a node that has left or was evicted since. No decision depends on it.
+    pub departed_failures: &'a DepartedFailures,
 }
 
 /// Why a request about services is refused.

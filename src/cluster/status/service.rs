@@ -148,6 +148,12 @@ impl<'a> ServiceStatus<'a> {
         self.nodes_with(|report| report.tainted || report.failure.is_some_and(Failure::is_fault))
     }
 
+    /// As `failed_on`, with a node that has left or was evicted since.
+    pub fn failed_recently_on(&self) -> NodeSet {
+        let departed = self.overview.and_then(|overview| overview.departed_failures[self.index]);
+        self.failed_on().union(departed.iter().map(|(node, _)| *node).collect())
+    }
+
     /// The holders that cannot stop it.
     pub fn stuck(&self) -> NodeSet {
         self.nodes_in(State::Stuck).intersection(self.holders())

@@ -89,7 +89,7 @@ fn service_clause(row: &Row<'_>, reason: Reason, f: &mut Formatter<'_>) -> fmt::
             if waits { end_of_pause(row.snapshot, f) } else { Ok(()) }
         }
         Trouble::ServiceFault => {
-            write!(f, "service {name} has failed recently on {}", some_nodes(row.snapshot, row.failed_on()))
+            write!(f, "service {name} has failed recently on {}", some_nodes(row.snapshot, row.failed_recently_on()))
         }
         Trouble::FileSystemErrors => write!(f, "a file system of service {name} is marked as having errors"),
         Trouble::Frozen => write!(f, "service {name} is frozen"),

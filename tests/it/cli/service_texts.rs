@@ -138,7 +138,13 @@ impl World {
         let specs: Vec<_> =
             self.cluster.services.iter().map(|service| ServiceSpec::of(&service, &self.cluster)).collect();
         let view = &self.status.view.as_ref().unwrap().0;
-        let overview = Overview { view, specs: &specs, reports: &self.reports, plan: Plan::default() };
+        let overview = Overview {
+            view,
+            specs: &specs,
+            reports: &self.reports,
+            plan: Plan::default(),
+            departed_failures: &[None; _],
+        };
         let may_request = &|request| overview.check(request);
         let services = ServiceInfo {
             overview: Some(overview),

@@ -349,7 +349,7 @@ impl Instance {
     pub fn requested(&mut self, request: ServiceRequest, cx: &Context<'_>, effects: &mut dyn Effects) {
         // Any other request was made before the local stop was known.
         self.stopped_here &= request.verb != Verb::Stop;
-        if matches!(request.verb, Verb::Start | Verb::Move | Verb::Restart | Verb::Thaw) {
+        if request.verb.forgets_failures() {
             // The operator may have repaired something, or started it by hand: forget the failures, and probe again.
             (self.history, self.has_swept) = Default::default();
             self.probes.restart();

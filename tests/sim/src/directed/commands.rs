@@ -345,3 +345,19 @@ pub(super) fn truth_restart_of_a_crash_loop_fails() {
         assert_eq!(world.answer_to(node(1), restart), Some(Progress::Failed));
     }
 }
+
+/// TRUTH: a failure stays in the health when its node is gone, until its window is over or an operator ends it.
+pub(super) fn truth_failure_outlives_its_node() {
+    let mut world = shipped(3, true, &[ServiceSpec { restart_window_ms: 120_000, ..web(&[2, 3]) }]);
+    let is_told = |world: &mut World| world.troubles_after(node(1), 2 * S).contains(Trouble::ServiceFault);
+    world.end_resource(DAEMON);
+    wait(&mut world, 20 * S);
+    world.power_off(node(2));
+    wait(&mut world, 30 * S);
+    assert!(world.all_in(set(&[1, 3])) && is_told(&mut world));
+    let mut repaired = world.clone();
+    command(&mut repaired, Verb::Start, 0);
+    assert!(!is_told(&mut repaired));
+    wait(&mut world, 120 * S);
+    assert!(!is_told(&mut world));
+}

@@ -487,6 +487,7 @@ macro_rules! each_directed_scenario {
             s11_move_waits_for_a_repeated_probe,
             s8_restart_without_a_place_is_refused,
             truth_restart_of_a_crash_loop_fails,
+            truth_failure_outlives_its_node,
         }
     };
 }
