@@ -195,6 +195,9 @@ impl Disk {
         match job {
             _ if let Some(error) = value(&ERRORS, &fault) => outcome = Err(error),
             _ if fault == "reset" => (outcome, nexus.faults) = (Err(value(&ERRORS, "attention").unwrap()), Vec::new()),
+            Job::Send { not_after_ms, .. } if fault == "slow" && self.now_ms + 100 > not_after_ms => {
+                outcome = Err(PrError::Stale);
+            }
             Job::Hold | Job::Offer => nexus.mapped = job == Job::Offer,
             Job::Send { command, .. } => match command {
                 PrCommand::Register { .. } => nexus.registered = true,

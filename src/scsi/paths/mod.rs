@@ -271,7 +271,12 @@ impl Paths {
         // A slow preempt may still be aborting commands, so it gets the full timeout, as on a single path.
         let waits = paths.any(|path| path.is_awaited() && !(is_repeatable(command) && hangs(path)));
         let (index, _) = best.filter(|(_, path)| !waits && path.flight.is_none())?;
-        let not_after_ms = if is_repeatable(command) { u64::MAX } else { request.not_after_ms };
+        let not_after_ms = match request.has_unregistered {
+            _ if is_repeatable(command) => u64::MAX,
+            // The decision has taken effect, and a path that missed it would keep its key.
+            true => request.since_ms + self.timeout_ms,
+            false => request.not_after_ms,
+        };
         Some((index, Job::Send { command, not_after_ms }))
     }
 
