@@ -1,7 +1,7 @@
 //! Answers for an operator: why a request is refused, the record of former members, and the alarms that wait for
 //! `dismiss`.
 
-use crate::base::{Incarnation, NodeId, NodeSet, ViewId};
+use crate::base::{DiskSet, Incarnation, NodeId, NodeSet, ViewId};
 
 /// Size of the departure history. When it is full, the oldest entry is dropped.
 pub const DEPARTURES_MAX: usize = 16;
@@ -115,4 +115,6 @@ pub struct LastingAlarms {
     pub unfinished_steps: u32,
     /// The nodes whose keys have come back after they were fenced. They may have written.
     pub returned_keys: NodeSet,
+    /// The removed data disks from which this node could not take its key.
+    pub keys_left: DiskSet,
 }

@@ -60,9 +60,15 @@ fn data_disks(facts: &Facts<'_>, emit: Emit<'_>) {
             DiskRole::Pending => START_MS,
             DiskRole::Active if facts.status.waits_for_its_users(index) => START_MS,
             DiskRole::Dropped if facts.host.configured_disks.contains(index) => 0,
-            DiskRole::Active | DiskRole::Dropped | DiskRole::Removed => continue,
+            DiskRole::Removed if facts.status.nodes.iter().all(|node| node.member) => START_MS,
+            // The holder keeps its key until the missing nodes are back.
+            DiskRole::Removed => 0,
+            DiskRole::Active | DiskRole::Dropped => continue,
         };
         emit(Trouble::DiskChange.after(grace_ms).of(index));
+    }
+    for index in facts.status.alarms.keys_left.iter() {
+        emit(Trouble::KeyLeft.after(0).of(index));
     }
 }
 

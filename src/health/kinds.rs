@@ -77,6 +77,7 @@ troubles! {
     Paths, "paths", Degraded, "a data disk has paths that are not in use";
     RootDisk, "root-disk", Degraded, "this node's root disk fails or hangs";
     DiskChange, "disk-change", Degraded, "a change of the data disks is not finished";
+    KeyLeft, "key-left", Degraded, "a removed data disk still has a key";
     ChangePending, "change-pending", Degraded, "a new configuration has not become active";
     Locks, "locks", Degraded, "POSIX locks are near a limit";
     Standby, "standby", Degraded, "a standby could not take over";

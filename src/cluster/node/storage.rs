@@ -19,7 +19,9 @@ impl Node {
 
     /// Sends the next command to each idle data disk. `proof`: those that the proof of a view needs.
     pub(super) fn poll_data_disks(&mut self, proof: &Commands, step: &mut Step<'_>) {
-        self.state.disks.forget_finished(&self.cx);
+        let keys_left = self.state.disks.forget_finished(&self.cx);
+        // A disk that is added under that index tells of its keys by itself.
+        self.alarms.keys_left = self.alarms.keys_left.union(keys_left).without(self.state.disks.indices());
         for index in self.state.disks.indices().iter() {
             let Node { cx, state, policy, .. } = self;
             let early =

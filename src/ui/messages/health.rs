@@ -49,8 +49,10 @@ pub fn clause(snapshot: &Snapshot<'_>, reason: Reason, f: &mut Formatter<'_>) ->
         Trouble::DiskChange => match status.disk(reason.index()).map(|disk| disk.role) {
             Some(DiskRole::Pending) => write!(f, "{disk} is not in use yet"),
             Some(DiskRole::Dropped) => write!(f, "{disk} was given up"),
+            Some(DiskRole::Removed) => write!(f, "{disk} was removed, and still has this node's key"),
             _ => write!(f, "{disk} cannot go yet"),
         },
+        Trouble::KeyLeft => write!(f, "this node could not take its key from the removed {disk}"),
         Trouble::Mount if let Some((_, mount)) = snapshot.missing_mounts().find(|it| it.0 == reason.index()) => {
             write!(f, "{} is not mounted", mount.directory)
         }
@@ -119,6 +121,10 @@ pub fn advise(snapshot: &Snapshot<'_>, reason: Reason, emit: Emit<'_>) -> fmt::R
             "the key of a fenced node has come back, so {nodes} may have written to the data disks. Find out whether \
              the target has restarted, and check the file systems. Then run `quorate dismiss` on {}",
             some_nodes(snapshot, status.nodes_with(|node| !node.returned_keys.is_empty()))
+        )),
+        Trouble::KeyLeft => emit(format_args!(
+            "{}. Before the disk is used again, clear it as docs/guide/disks.md describes. Then run `quorate dismiss`",
+            fmt::from_fn(|f| clause(snapshot, reason, f))
         )),
         Trouble::Bug => emit(format_args!(
             "the agent could not finish a decision ({}). This is a bug that may delay a fence, but puts no data at \

@@ -78,10 +78,14 @@ impl Disks {
         self.changes.has_forgotten_fault || self.in_any_role().iter().any(DataDisk::has_failed)
     }
 
-    /// Forgets the disks that are not configured, and on which nothing is left to do.
-    pub fn forget_finished(&mut self, cx: &Cx) {
-        let is_over = |disk: &DataDisk| cx.settings.data_disks.0[usize::from(disk.index())] == 0 && disk.is_finished();
-        self.those(is_over).iter().for_each(|index| self.forget(index));
+    /// Forgets the disks that are not configured, and on which nothing is left to do. Returns the removed ones whose
+    /// last read has listed this node's key.
+    pub fn forget_finished(&mut self, cx: &Cx) -> DiskSet {
+        let over = self.those(|disk| cx.settings.data_disks.0[usize::from(disk.index())] == 0 && disk.is_finished(cx));
+        let keeps_key = |index: &usize| self[*index].role() == DiskRole::Removed && self[*index].lists(cx.own_key());
+        let with_key = over.iter().filter(keeps_key).collect();
+        over.iter().for_each(|index| self.forget(index));
+        with_key
     }
 
     /// Notes the consequence of the answer to `op`, or of its absence, on a disk that is not active: see

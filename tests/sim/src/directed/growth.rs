@@ -251,6 +251,10 @@ pub(super) fn g2_key_of_an_old_session_is_left_behind() {
     let is_over = |world: &World| (1..=3).all(|id| second_disk(world, node(id)).is_none());
     assert!(world.run_until(S, is_over), "the UNREGISTER is repeated until the next periodic read");
     assert!(world.keys(1).len() == 1 && world.all_in(set(&[1, 2, 3])));
+    let is_told = |world: &mut World, id| world.troubles_after(id, 2 * S).contains(quorate::health::Trouble::KeyLeft);
+    assert!(is_told(&mut world, others[0]) && !is_told(&mut world, others[1]));
+    world.dismiss(others[0]);
+    assert!(!is_told(&mut world, others[0]));
 }
 
 /// A member has lost its key on a pending disk, so the operator removes the disk and adds it again. A member that still

@@ -7,7 +7,7 @@ use crate::cluster::cx::{Cx, Identity};
 use crate::cluster::event::{Op, SelfFence};
 use crate::cluster::status::{DiskRole, Hindrance};
 
-/// This node's progress on a pending disk.
+/// This node's progress on a pending or a removed disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub(super) struct Trial {
     /// The last operation before the answer to the first READ KEYS behind the open gate, of an unbroken series that has
@@ -17,6 +17,8 @@ pub(super) struct Trial {
     is_final: bool,
     /// The reset that an answer has called for. It is carried out if the disk becomes active all the same.
     deferred: Option<SelfFence>,
+    /// The UNREGISTER that has succeeded. Only a later read shows whether it has reached every path.
+    unregister_op: Option<Op>,
 }
 
 impl DataDisk {
@@ -90,6 +92,10 @@ impl DataDisk {
         {
             self.trial.deferred.get_or_insert(reason);
         }
+        if consequence == Consequence::Unregistered && self.role == DiskRole::Removed {
+            self.trial.unregister_op = Some(op);
+            self.read_keys_after(op);
+        }
         if self.was_read_by(op) && op > self.keys_wanted_after {
             self.trial.blank_op = self.trial.blank_op.or(Some(last_op)).filter(|_| !self.lists(own.key()));
         }
@@ -97,10 +103,18 @@ impl DataDisk {
         self.trial.is_final |= self.role == DiskRole::Pending && works && !self.has_earlier_key(own);
     }
 
-    /// Is nothing left to do on a disk that is no longer configured? One that fails keeps this node's key.
-    pub fn is_finished(&self) -> bool {
-        let has_key = self.role == DiskRole::Removed && self.own.registration.exists();
-        self.is_idle() && (!has_key || self.is_failing() || self.has_lost_its_key() || self.lost_state)
+    /// Is nothing left to do on a disk that is no longer configured? One that keeps failing keeps this node's key.
+    pub fn is_finished(&self, cx: &Cx) -> bool {
+        if !self.is_idle() {
+            return false;
+        }
+        if self.role != DiskRole::Removed || (self.is_failing() && (self.is_unreachable(cx) || self.is_registering())) {
+            return true;
+        }
+        if let Some(op) = self.trial.unregister_op {
+            return self.was_read_after(op);
+        }
+        !self.own.registration.exists() || self.has_lost_its_key() || self.lost_state
     }
 
     /// Why this node does not become ready on a pending disk without an operator, apart from faults of the disk.
