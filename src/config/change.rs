@@ -1,6 +1,6 @@
 //! Changes that a running cluster can make. All others need new images and reboots.
 
-use super::check::{EXAMPLE_KEY, secret_key, votes_to_outweigh};
+use super::check::{EXAMPLE_KEY, secret_key};
 use super::device::same_lun;
 use super::refusal::{CheckError, refuse};
 use super::{Cluster, DataDisk, Fencing, Node, Service, Timing};
@@ -79,22 +79,6 @@ pub fn allowed_or(before: &Cluster, after: &Cluster, me: NodeId, outage: &str) -
                     "the quorum disk is signed with a different key";
                     "keep the present key, or stop all nodes, format the disk with the new one, and boot them from \
                      new images"
-                );
-            }
-            if old.votes != new.votes {
-                let (old, new) = (old.votes, new.votes);
-                if after.node_votes() <= u32::from(old) {
-                    let each = votes_to_outweigh(after, old);
-                    return refuse!(
-                        "qdisk.votes";
-                        "the quorum disk was formatted with {old} votes, not {new}";
-                        "write votes = {old} in [qdisk], and votes = {each} in each [[node]]"
-                    );
-                }
-                return refuse!(
-                    "qdisk.votes";
-                    "the quorum disk was formatted with {old} votes, not {new}";
-                    "write votes = {old} in [qdisk]"
                 );
             }
         }

@@ -419,13 +419,11 @@ fn votes(cluster: &Cluster) -> Result<(), CheckError> {
             "write votes = 2 in [[node]] to keep the disk while the cluster has one node; or remove [qdisk]"
         );
     }
-    let each = votes_to_outweigh(cluster, qdisk.votes);
     if q >= quorum {
         return refuse!(
             "qdisk.votes";
             "{q} votes are a quorum ({quorum}) without any node";
-            "write at most {most}, one less than the nodes have together, or remove the line for the default. If \
-             the disk is already in use, keep its votes and write votes = {each} in each [[node]]"
+            "write at most {most}, one less than the nodes have together, or remove the line for the default"
         );
     }
     if sum < quorum {
@@ -433,16 +431,10 @@ fn votes(cluster: &Cluster) -> Result<(), CheckError> {
             "qdisk.votes";
             "with {q} votes the quorum is {quorum}, and all nodes together have {sum}: they would stop when the \
              quorum disk fails";
-            "write at most {most}, or remove the line for the default. If the disk is already in use, keep its \
-             votes and write votes = {each} in each [[node]]"
+            "write at most {most}, or remove the line for the default"
         );
     }
     Ok(())
-}
-
-/// Votes per node needed for the nodes together to outvote the quorum disk.
-pub(super) fn votes_to_outweigh(cluster: &Cluster, qdisk_votes: u16) -> usize {
-    usize::from(qdisk_votes) / cluster.nodes.len().max(1) + 1
 }
 
 fn timing(timing: &Timing) -> Result<(), CheckError> {

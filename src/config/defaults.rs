@@ -50,10 +50,11 @@ pub const fn cluster_id(name: &str) -> u16 {
 }
 
 /// Quorum disk votes that let the node with the fewest votes survive alone: the sum of the nodes' votes less the
-/// smallest. Nodes without votes are ignored, since they can never be the last man standing.
+/// smallest, and at least one. Nodes without votes are ignored, since they can never be the last man standing.
 pub fn qdisk_votes(node_votes: impl Iterator<Item = u16> + Clone) -> u32 {
     let sum: u32 = node_votes.clone().map(u32::from).sum();
-    sum - node_votes.filter(|&votes| votes > 0).min().map_or(0, u32::from)
+    let smallest = node_votes.filter(|&votes| votes > 0).min().map_or(0, u32::from);
+    (sum - smallest).max(1)
 }
 
 /// The score needed: more than half of all scores, or 0 without heuristics.
@@ -148,7 +149,7 @@ mod tests {
         assert_eq!(qdisk_votes([1, 1, 1, 1, 1].into_iter()), 4);
         assert_eq!(qdisk_votes([1, 1].into_iter()), 1);
         assert_eq!(qdisk_votes([3, 1, 0].into_iter()), 3);
-        assert_eq!(qdisk_votes([0].into_iter()), 0);
+        assert_eq!(qdisk_votes([2].into_iter()), 1);
     }
 
     #[test]

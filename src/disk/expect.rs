@@ -16,8 +16,6 @@ pub struct Expect {
     pub cluster_name: String<NAME_BYTES_MAX>,
     /// The disk's label.
     pub label: String<LABEL_BYTES_MAX>,
-    /// Votes of the quorum disk.
-    pub votes: u16,
     /// Interval between two writes of a node in ms.
     pub disk_interval_ms: u32,
     /// The configured nodes. Records of other nodes are ignored.
@@ -34,7 +32,6 @@ impl Expect {
             cluster: cluster.id,
             cluster_name: cluster.name.clone(),
             label: qdisk.label.clone(),
-            votes: qdisk.votes,
             disk_interval_ms: cluster.timing.disk_interval_ms,
             nodes: cluster.nodes.iter().map(|node| node.id).collect(),
             key: Key::new(&qdisk.signing_key),

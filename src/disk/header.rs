@@ -30,8 +30,6 @@ pub struct Header {
     pub label: String<LABEL_BYTES_MAX>,
     /// Random and never 0. Every format draws a new one.
     pub uuid: u128,
-    /// Votes of the quorum disk, 1 or more.
-    pub votes: u16,
     /// Interval between two writes of a node in ms, 1 or more.
     pub disk_interval_ms: u32,
     /// Time of formatting, seconds since 1970, UTC.
@@ -50,7 +48,7 @@ struct HeaderBytes {
     cluster: U16,
     unit: U32,
     flags: U16,
-    votes: U16,
+    gap: U16,
     disk_interval_ms: U32,
     padding: U32,
     created_s: U64,
@@ -79,7 +77,6 @@ pub fn encode(header: &Header, unit: Unit, record: &mut Record) {
     bytes.cluster = header.cluster.0.into();
     bytes.unit = (unit.bytes() as u32).into();
     bytes.flags = if header.adopted { FLAG_ADOPTED } else { 0 }.into();
-    bytes.votes = header.votes.into();
     bytes.disk_interval_ms = header.disk_interval_ms.into();
     bytes.created_s = header.created_s.into();
     bytes.uuid = header.uuid.into();
@@ -102,12 +99,12 @@ pub fn decode(record: &Record, unit: Unit) -> Result<Header, RecordError> {
         cluster_name: text(&bytes.cluster_name, "cluster_name")?,
         label: text(&bytes.label, "label")?,
         uuid: bytes.uuid.get(),
-        votes: bytes.votes.get(),
         disk_interval_ms: bytes.disk_interval_ms.get(),
         created_s: bytes.created_s.get(),
         host: text(&bytes.host, "host")?,
         adopted: bytes.flags.get() & FLAG_ADOPTED != 0,
     };
+    blank(bytes.gap.as_bytes())?;
     blank(bytes.padding.as_bytes())?;
     blank(&bytes.reserved)?;
     if bytes.flags.get() & !FLAG_ADOPTED != 0 {
@@ -133,7 +130,7 @@ pub fn identify(record: &Record, unit: Unit, expect: &Expect) -> Result<HeaderIn
     if header.label != expect.label {
         return Err(HeaderFault::OtherLabel);
     }
-    if header.votes != expect.votes || header.disk_interval_ms != expect.disk_interval_ms {
+    if header.disk_interval_ms != expect.disk_interval_ms {
         return Err(HeaderFault::OtherSettings);
     }
     verify(record, &expect.key).map_err(|_| HeaderFault::Unsigned)?;
@@ -158,9 +155,6 @@ impl Header {
         }
         if self.uuid == 0 {
             return Err("uuid");
-        }
-        if self.votes == 0 {
-            return Err("votes");
         }
         if self.disk_interval_ms == 0 {
             return Err("disk_interval_ms");

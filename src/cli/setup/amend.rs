@@ -8,8 +8,7 @@ use super::survey::{Survey, names, network};
 use crate::base::mac;
 use crate::config::device::lun_of;
 use crate::config::service::Kind;
-use crate::config::{Cluster, Node};
-use crate::ui::messages::Count;
+use crate::config::{Cluster, Node, defaults};
 
 /// The node that a machine is, by its name, or else its MAC address, or else its IP address.
 pub(super) fn node_of<'a>(cluster: &'a Cluster, machine: &Survey) -> Option<&'a Node> {
@@ -140,17 +139,15 @@ fn add(machine: &Survey, cluster: &Cluster, source: &mut Source, plan: &mut Plan
     if model.votes != 1 && cluster.nodes.iter().all(|node| node.votes == model.votes) {
         source.0 += &format!("votes = {}\n", model.votes);
     }
-    // The default would grow with the nodes, but the disk keeps the votes that it was formatted with.
-    if let Some(qdisk) = &cluster.qdisk {
-        source.set("qdisk", "votes", qdisk.votes.into());
-        let is_enough = |cluster: &Cluster| u32::from(qdisk.votes) + u32::from(model.votes) >= cluster.quorum();
-        if is_enough(cluster) && source.cluster().is_ok_and(|larger| !is_enough(&larger)) {
-            plan.warn(format!(
-                "The quorum disk keeps its {}, so the last node can no longer go on alone. To restore that, stop the \
-                 cluster, raise `votes` in [qdisk], and format it again with `quorate qdisk format`.",
-                Count(qdisk.votes.into(), "vote")
-            ));
-        }
+    // Votes that the file states do not follow the nodes by themselves.
+    let lets_last_node_go_on = |cluster: &Cluster| {
+        cluster.qdisk.as_ref().is_some_and(|qdisk| u32::from(qdisk.votes) + u32::from(model.votes) >= cluster.quorum())
+    };
+    if let Ok(larger) = source.cluster()
+        && lets_last_node_go_on(cluster)
+        && !lets_last_node_go_on(&larger)
+    {
+        source.set("qdisk", "votes", defaults::qdisk_votes(larger.nodes.iter().map(|node| node.votes)));
     }
 }
 

@@ -219,7 +219,7 @@ impl Planner<'_> {
         }
         // A running cluster refuses such changes by itself.
         let is_stopped = !self.machines.iter().any(|machine| machine.has("member"));
-        let header = |cluster| Expect::of(cluster).map(|all| (all.cluster, all.label, all.votes, all.disk_interval_ms));
+        let header = |cluster| Expect::of(cluster).map(|all| (all.cluster, all.label, all.disk_interval_ms));
         if let (Some(old), Some(new), true) = (&before.qdisk, &self.cluster.qdisk, is_stopped && !formats_qdisk)
             && old.device == new.device
             && (header(&before) != header(self.cluster) || old.signing_key != new.signing_key)

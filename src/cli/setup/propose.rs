@@ -328,9 +328,8 @@ pub(super) fn write(choices: &Choices, machines: &[Survey], [key, signing_key]: 
     ));
     if let Some(qdisk) = &choices.qdisk {
         source.0 += &format!(
-            "\n# With one vote less than all nodes have, it lets the last one go on alone.\n\
-             [qdisk]\ndevice = \"{qdisk}\"\nlabel = \"{name}-qdisk\"\nvotes = {}\nsigning_key = \"{signing_key}\"\n{}",
-            machines.len().max(2) - 1,
+            "\n# Its votes follow the number of nodes, so that the last node can go on alone.\n\
+             [qdisk]\ndevice = \"{qdisk}\"\nlabel = \"{name}-qdisk\"\nsigning_key = \"{signing_key}\"\n{}",
             heuristic(&choices.network, machines)
         );
     }

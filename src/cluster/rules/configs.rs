@@ -102,7 +102,8 @@ pub fn may_activate(cx: &Cx, state: &State, founders: Option<ConfigStamp>) -> bo
 }
 
 /// The votes for a view that changes from `view` to the staged configuration. `None` if that has to wait: it must not
-/// evict a member, nor depend on cold votes.
+/// evict a member, nor depend on cold votes. A view that changes the votes of the quorum disk has to hold that disk, so
+/// that a node with an old image finds the view on a slot before it counts the disk by the old votes.
 pub fn votes_for_change(cx: &Cx, state: &State, view: &View) -> Option<Votes> {
     let (configs, next) = (&state.configs, state.configs.staged()?);
     let undisturbed = state.member.is_active()
@@ -113,6 +114,9 @@ pub fn votes_for_change(cx: &Cx, state: &State, view: &View) -> Option<Votes> {
         return None;
     }
     let votes = Votes { warm: view.members, cold: NodeSet::EMPTY, qdisk: quorum::may_claim_qdisk(cx, state) };
+    if !votes.qdisk && state.configs.changes_qdisk_votes(cx) {
+        return None;
+    }
     let needs_cold_votes = configs.needs_cold_votes(cx, true, votes);
     (!needs_cold_votes && configs.is_quorum_for(cx, configs.staged_stamp(), votes, false)).then_some(votes)
 }

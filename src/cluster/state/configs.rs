@@ -65,6 +65,12 @@ impl Configs {
         view.config_before == cx.config && self.is_staged(view.config)
     }
 
+    /// Does the staged configuration give the quorum disk other votes?
+    pub fn changes_qdisk_votes(&self, cx: &Cx) -> bool {
+        let votes = |settings: &Settings| settings.qdisk.map(|qdisk| qdisk.votes);
+        self.staged().is_some_and(|next| votes(next) != votes(&cx.settings))
+    }
+
     /// The highest version that this node has, active or staged.
     pub fn latest_version(&self, cx: &Cx) -> u32 {
         cx.config.version.max(self.staged_stamp().version)

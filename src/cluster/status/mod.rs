@@ -57,6 +57,8 @@ pub struct Status {
     pub waiting_for: Waiting,
     /// Why a new view with the present members could not become active.
     pub impediment: Option<Impediment>,
+    /// The staged configuration changes the votes of the quorum disk, and these do not count now.
+    pub change_needs_qdisk: bool,
     /// The alarms that wait for an operator of this node.
     pub alarms: LastingAlarms,
     /// Every configured node.

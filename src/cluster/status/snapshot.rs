@@ -60,6 +60,7 @@ pub fn of(cx: &Cx, state: &State, policy: &Policy, flags: NodeFlags, alarms: Las
         score: cx.score.sum,
         waiting_for: waiting::reason(cx, state, policy),
         impediment: prospects::impediment(cx, state, members),
+        change_needs_qdisk: !qdisk_counts && state.configs.changes_qdisk_votes(cx),
         alarms,
         nodes: cx.settings.nodes.iter().map(of_node).collect(),
         qdisk: state.qdisk.status(cx, quorum::qdisk_is_adopted(cx, state), now_ms),

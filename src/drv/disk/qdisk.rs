@@ -62,10 +62,10 @@ impl Qdisk {
         let read = self.file.read_at(&mut self.record, 0);
         let before = read.ok().and_then(|()| header::decode(record_mut(&mut self.record), self.unit).ok());
         let (created_s, host) = before.map(|header| (header.created_s, header.host)).unwrap_or_default();
-        let Expect { cluster, cluster_name, label, votes, disk_interval_ms, .. } = self.expect.clone();
+        let Expect { cluster, cluster_name, label, disk_interval_ms, .. } = self.expect.clone();
         // A view already names this disk, so the operator's `--adopt` assertion is no longer needed.
         let adopted = false;
-        let header = Header { cluster, cluster_name, label, uuid, votes, disk_interval_ms, created_s, host, adopted };
+        let header = Header { cluster, cluster_name, label, uuid, disk_interval_ms, created_s, host, adopted };
         self.record.fill(0);
         header::encode(&header, self.unit, record_mut(&mut self.record));
         record::sign(record_mut(&mut self.record), &self.expect.key);

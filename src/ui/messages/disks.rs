@@ -188,9 +188,9 @@ impl Display for Plain<HeaderFault> {
                 write!(f, "it belongs to the cluster with id {}. Check qdisk.device and cluster.id", id.0)
             }
             HeaderFault::OtherLabel => f.write_str("its label is not qdisk.label. Check qdisk.device and qdisk.label"),
-            HeaderFault::OtherSettings => {
-                f.write_str("it was formatted for different votes or timing. Reformat it with `quorate qdisk format`")
-            }
+            HeaderFault::OtherSettings => f.write_str(
+                "it was formatted for another sector size or disk_interval_ms. Reformat it with `quorate qdisk format`",
+            ),
         }
     }
 }

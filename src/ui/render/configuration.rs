@@ -51,6 +51,11 @@ pub fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     }
     if let Some(impediment) = status.impediment {
         writeln!(Wrap::new(out, 0), "The change waits: {}", WithNames(snapshot, impediment))?;
+    } else if status.change_needs_qdisk {
+        writeln!(
+            Wrap::new(out, 0),
+            "The change waits: it gives the quorum disk other votes, and that disk does not count now; see `status`."
+        )?;
     }
     Ok(())
 }

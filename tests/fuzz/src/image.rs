@@ -18,7 +18,6 @@ pub fn golden_header() -> Header {
         cluster_name: "alpha".try_into().expect("short"),
         label: "alpha-qdisk".try_into().expect("short"),
         uuid: 0x0011_2233_4455_6677_8899_aabb_ccdd_eeff,
-        votes: 4,
         disk_interval_ms: 500,
         created_s: 1_795_361_445,
         host: "node1".try_into().expect("short"),
@@ -31,8 +30,8 @@ fn key() -> Key {
 }
 
 fn expect(nodes: NodeSet) -> Expect {
-    let Header { cluster, cluster_name, label, votes, disk_interval_ms, .. } = golden_header();
-    Expect { cluster, cluster_name, label, votes, disk_interval_ms, nodes, key: key() }
+    let Header { cluster, cluster_name, label, disk_interval_ms, .. } = golden_header();
+    Expect { cluster, cluster_name, label, disk_interval_ms, nodes, key: key() }
 }
 
 /// Runs the script on an empty disk, and checks the decoded result.

@@ -302,8 +302,8 @@ fn options_override_the_configuration() {
     fs::write(&config.0, blob::encode(&cluster, &mut buffer).unwrap()).unwrap();
     let command = || FormatCommand { config: config.0.clone(), ..FormatCommand::default() };
     let wanted = Wanted::from_command(&command()).unwrap();
-    let Header { cluster: id, cluster_name, label, votes, disk_interval_ms, .. } = wanted.header;
-    assert_eq!((id.0, cluster_name.as_str(), label.as_str(), votes), (25554, "my-cluster", "myqdisk", 4));
+    let Header { cluster: id, cluster_name, label, disk_interval_ms, .. } = wanted.header;
+    assert_eq!((id.0, cluster_name.as_str(), label.as_str()), (25554, "my-cluster", "myqdisk"));
     assert_eq!((disk_interval_ms, wanted.device), (500, "/dev/sdb".into()));
     let other = FormatCommand { device: Some("/dev/x".into()), ..command() };
     assert_eq!(Wanted::from_command(&other).unwrap().device.to_str(), Some("/dev/x"));
@@ -322,7 +322,7 @@ fn options_override_the_configuration() {
 fn a_format_fails_if_an_agent_would_refuse_the_result() {
     let disk = Disk::new("refused-result", DISK_BYTES);
     let mut wanted = disk.wanted(512);
-    wanted.header.votes += 1;
+    wanted.header.disk_interval_ms += 1;
     assert!(matches!(format(&wanted, |_| true), Err(FormatError::Verify(..))));
 }
 

@@ -34,9 +34,9 @@ impl Disk {
     }
 
     fn format(&self, header: Header) {
-        let Header { cluster, cluster_name, label, votes, disk_interval_ms, .. } = header.clone();
+        let Header { cluster, cluster_name, label, disk_interval_ms, .. } = header.clone();
         let (nodes, key) = (quorate::base::NodeSet::EMPTY, quorate::base::Key::new(&DISK_KEY));
-        let expect = quorate::disk::Expect { cluster, cluster_name, label, votes, disk_interval_ms, nodes, key };
+        let expect = quorate::disk::Expect { cluster, cluster_name, label, disk_interval_ms, nodes, key };
         let wanted = Wanted { device: self.0.clone(), file_sector: 512, header, expect, force: false };
         format(&wanted, |_| true).unwrap();
     }
@@ -310,7 +310,7 @@ fn mkqdisk_formats_the_disk_of_the_configuration() {
     }
     let (code, out, err) = make(config, "y\n");
     assert_eq!(code, Some(0), "{err}");
-    assert!(out.contains("quorum disk `other` of cluster my-cluster (25554), 4 votes"), "{out}");
+    assert!(out.contains("quorum disk `other` of cluster my-cluster (25554), uuid"), "{out}");
     let listed = mkqdisk::render(&[disk.found("/dev/sdb")]);
     assert!(listed.contains("Label:                other\n"), "{listed}");
     // A quorum disk is not overwritten.

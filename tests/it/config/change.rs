@@ -34,14 +34,13 @@ type Edit = fn(&mut Cluster);
 fn a_refused_change_is_named_by_its_place() {
     let before = cluster(3);
     // The last field says whether the core can detect the change. It knows no names, keys or devices.
-    let cases: [(&str, Edit, bool); 12] = [
+    let cases: [(&str, Edit, bool); 11] = [
         ("cluster.version", |new| new.version -= 1, true),
         ("cluster", |new| new.name = "b".try_into().unwrap(), false),
         ("cluster.port", |new| new.port += 1, false),
         ("qdisk", |new| new.qdisk.as_mut().unwrap().device = "other".try_into().unwrap(), false),
         ("fencing", |new| new.fencing.abort = Demand::Preferred, true),
         ("cluster.wait_for_all", |new| new.wait_for_all = !new.wait_for_all, true),
-        ("qdisk.votes", |new| new.qdisk.as_mut().unwrap().votes += 1, false),
         ("qdisk.signing_key", |new| new.qdisk.as_mut().unwrap().signing_key[0] ^= 1, true),
         ("qdisk", |new| new.qdisk = None, true),
         ("node", |new| new.nodes.retain(|one| one.id != node(1)), true),
@@ -159,13 +158,9 @@ fn a_configuration_is_sent_without_readable_secrets() {
 }
 
 #[test]
-fn removing_a_node_names_the_votes_that_the_others_need() {
+fn the_votes_of_the_quorum_disk_change_with_the_nodes() {
     let (before, mut after) = (cluster(3), cluster(2));
     after.version += 1;
     after.qdisk.as_mut().unwrap().votes = 1;
-    let why = change::allowed(&before, &after, node(1)).unwrap_err();
-    assert_eq!(why.hint, "write votes = 2 in [qdisk], and votes = 2 in each [[node]]");
-    after.qdisk.as_mut().unwrap().votes = 2;
-    after.nodes.iter_mut().for_each(|node| node.votes = 2);
     assert_eq!(judged(&before, &after), (String::new(), true));
 }

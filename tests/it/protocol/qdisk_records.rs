@@ -277,7 +277,7 @@ fn impossible_values_are_refused_with_their_field() {
     for (at, bytes, field) in [
         (6, &[0_u8, 0][..], "cluster"),
         (12, &[2], "flags"),
-        (14, &[0, 0], "votes"),
+        (14, &[1], "reserved"),
         (16, &[0, 0, 0, 0], "disk_interval_ms"),
         (20, &[1], "reserved"),
         (32, &[0; 16], "uuid"),
@@ -306,7 +306,6 @@ fn the_first_fault_of_a_header_is_reported() {
     assert_eq!(judge(&forged(&good, 6, &[1, 0])), Err(HeaderFault::OtherCluster(ClusterId(1))));
     assert_eq!(judge(&forged(&good, 48, b"b")), Err(HeaderFault::OtherCluster(CLUSTER)));
     assert_eq!(judge(&forged(&good, 80, b"b")), Err(HeaderFault::OtherLabel));
-    assert_eq!(judge(&forged(&good, 14, &[5])), Err(HeaderFault::OtherSettings));
     assert_eq!(judge(&forged(&good, 16, &[5])), Err(HeaderFault::OtherSettings));
 }
 

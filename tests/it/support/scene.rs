@@ -128,6 +128,7 @@ pub fn active() -> Status {
         waiting_for: Waiting::Nothing,
         impediment: None,
         staged_among: NodeSet::EMPTY,
+        change_needs_qdisk: false,
         alarms: Default::default(),
         nodes,
         keys: keys.iter().map(|key| (0, *key)).collect(),

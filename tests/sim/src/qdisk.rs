@@ -92,7 +92,6 @@ impl Qdisk {
             cluster_name: self.expect.cluster_name.clone(),
             label: self.expect.label.clone(),
             uuid,
-            votes: self.expect.votes,
             disk_interval_ms: self.expect.disk_interval_ms,
             created_s: 1_750_000_000,
             host: "n1".try_into().expect("short"),
@@ -244,7 +243,7 @@ impl Qdisk {
         let (offset, bytes) = match node {
             None => {
                 let mut header = self.header_of(u128::from(bits) + 1, bits & 1 != 0);
-                header.votes += (bits >> 1) as u16 & 1;
+                header.disk_interval_ms += (bits >> 1) as u32 & 1;
                 let mut bytes = vec![0; self.unit.bytes()];
                 header::encode(&header, self.unit, record_at(&mut bytes, 0));
                 (0, bytes)
@@ -328,13 +327,11 @@ fn record_at(bytes: &mut [u8], offset: usize) -> &mut Record {
 }
 
 /// The quorum disk as the simulated configuration describes it.
-pub fn expect(cluster: quorate::base::ClusterId, votes: u16, disk_interval_ms: u32, nodes: NodeSet) -> Expect {
+pub fn expect(cluster: quorate::base::ClusterId, disk_interval_ms: u32, nodes: NodeSet) -> Expect {
     Expect {
         cluster,
         cluster_name: "sim".try_into().expect("short"),
         label: "sim-qdisk".try_into().expect("short"),
-        // A header needs at least one vote. Without a quorum disk it is never read.
-        votes: votes.max(1),
         disk_interval_ms,
         nodes,
         key: Key::new(&[9; 32]),

@@ -22,7 +22,6 @@ use crate::disk::{Expect, Header, Signature, SlotRead, Unit, header};
 use crate::drv::disk::block::{Access, AlignedBuf, BlockError, BlockFile};
 use crate::drv::disk::scan;
 use crate::drv::os::boot;
-use crate::ui::messages::Count;
 
 /// A running node writes once in each interval. A disk counts as unused after three intervals without a write.
 const INTERVALS_WATCHED: u32 = 3;
@@ -61,8 +60,7 @@ impl fmt::Display for Formatted {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let header = &self.wanted.header;
         write!(f, "{}: quorum disk `{}` of cluster ", self.wanted.device.display(), header.label)?;
-        let votes = Count(header.votes.into(), "vote");
-        write!(f, "{} ({}), {votes}, uuid {:032x}", header.cluster_name, header.cluster.0, header.uuid)?;
+        write!(f, "{} ({}), uuid {:032x}", header.cluster_name, header.cluster.0, header.uuid)?;
         for signature in &self.overwritten {
             write!(f, "\noverwritten: {signature}")?;
         }
@@ -216,7 +214,6 @@ impl Wanted {
             cluster_name: config.name.clone(),
             label: qdisk.label.clone(),
             uuid: new_uuid()?,
-            votes: qdisk.votes,
             disk_interval_ms: config.timing.disk_interval_ms,
             created_s: SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs()),
             host: this_host(),

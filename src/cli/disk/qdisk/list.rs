@@ -102,7 +102,6 @@ pub(super) fn head(disk: &Found, out: &mut Wrap<'_>) -> fmt::Result {
             writeln!(out, "  UUID     {}", uuid(header.uuid))?;
             writeln!(out, "  Created  {}", utc(header.created_s))?;
             writeln!(out, "  Host     {}", if header.host.is_empty() { "-" } else { &header.host })?;
-            writeln!(out, "  Votes    {}", header.votes)?;
             writeln!(out, "  Interval {} ms", header.disk_interval_ms)?;
             writeln!(out, "  Adopted  {}", if header.adopted { "yes" } else { "no" })?;
         }
@@ -152,7 +151,6 @@ pub(super) fn head_json(disk: &Found, json: &mut Json<'_>) -> fmt::Result {
             json.text("uuid", uuid(header.uuid))?;
             json.number("created_s", header.created_s)?;
             json.text("host", &header.host)?;
-            json.number("votes", header.votes)?;
             json.number("disk_interval_ms", header.disk_interval_ms)?;
             json.flag("adopted", header.adopted)?;
         }

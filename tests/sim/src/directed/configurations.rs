@@ -253,3 +253,19 @@ pub(super) fn keys_member_hears_the_key_that_it_has_staged() {
     }
     assert!(world.all_in(set(&[1, 2, 3])), "the member has not followed");
 }
+
+/// B8: the votes of the quorum disk do not change while the members cannot write to it. No slot would show the change
+/// to a node that boots from an old image.
+pub(super) fn b8_votes_of_the_qdisk_change_only_on_the_qdisk() {
+    let (mut world, ..) = all_in(Options { votes: vec![2, 2, 1], qdisk_votes: Some(1), ..Options::calm(3, true) });
+    let (members, version) = (set(&[1, 2, 3]), |world: &World| world.status_of(node(1)).unwrap().config.version);
+    let before = version(&world);
+    members.iter().for_each(|id| world.unplug_qdisk(id, true));
+    world.run_to(world.now() + 10 * S);
+    let number = world.make_configuration(|next| next.qdisk.as_mut().unwrap().votes = 2);
+    members.iter().for_each(|id| world.give_configuration(id, number));
+    assert!(!world.run_until(20 * S, |world| version(world) != before), "the votes have changed");
+    assert!(world.status_of(node(1)).unwrap().change_needs_qdisk);
+    members.iter().for_each(|id| world.unplug_qdisk(id, false));
+    reach(&mut world, "the votes have changed", |world| version(world) != before);
+}

@@ -17,8 +17,6 @@ pub enum Strange {
     OtherUuid,
     /// A copy of the current disk with another UUID in its header: formatted without clearing the slots.
     OtherUuidOldSlots,
-    /// A copy with another number of votes in its header.
-    OtherVotes,
     /// A copy with another disk interval in its header.
     OtherTiming,
     /// A copy with another label in its header.
@@ -37,12 +35,11 @@ pub enum Strange {
 
 impl Strange {
     /// All kinds.
-    pub const ALL: [Strange; 12] = [
+    pub const ALL: [Strange; 11] = [
         Strange::Blank,
         Strange::OtherCluster,
         Strange::OtherUuid,
         Strange::OtherUuidOldSlots,
-        Strange::OtherVotes,
         Strange::OtherTiming,
         Strange::OtherLabel,
         Strange::OtherUnit,
@@ -70,10 +67,6 @@ impl Strange {
             }
             Strange::OtherUuid => {}
             Strange::OtherUuidOldSlots => disk.copy_from_slice(ours),
-            Strange::OtherVotes => {
-                disk.copy_from_slice(ours);
-                header.votes += 1;
-            }
             Strange::OtherTiming => {
                 disk.copy_from_slice(ours);
                 header.disk_interval_ms += 500;
@@ -150,7 +143,7 @@ mod tests {
 
     fn seen(what: Strange, sector_bytes: u32) -> (Box<quorate::disk::Image>, Vec<Signature>) {
         let nodes: NodeSet = (1..=2).filter_map(NodeId::new).collect();
-        let mut disk = Qdisk::new(expect(ClusterId(9), 1, 500, nodes), sector_bytes, 5, true);
+        let mut disk = Qdisk::new(expect(ClusterId(9), 500, nodes), sector_bytes, 5, true);
         disk.place(what, 6);
         disk.paths[0].elsewhere = true;
         let mut bytes = vec![0; disk.bytes()];
@@ -174,9 +167,7 @@ mod tests {
                         assert_eq!(image.header.map(|header| (header.uuid, header.adopted)), Ok((6, false)));
                         continue;
                     }
-                    Strange::OtherVotes | Strange::OtherTiming | Strange::OtherUnit => {
-                        (HeaderFault::OtherSettings, Some(Signature::Quorate))
-                    }
+                    Strange::OtherTiming | Strange::OtherUnit => (HeaderFault::OtherSettings, Some(Signature::Quorate)),
                     Strange::OtherLabel => (HeaderFault::OtherLabel, Some(Signature::Quorate)),
                     Strange::OtherVersion => (HeaderFault::Version(VERSION + 1), Some(Signature::Quorate)),
                     Strange::Rhcs => (HeaderFault::NotAQdisk, Some(Signature::RhcsQdisk)),

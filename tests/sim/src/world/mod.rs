@@ -245,8 +245,7 @@ impl World {
             .collect();
         let uuid = u128::from(rng.bits()) << 64 | u128::from(rng.bits()) | 1;
         let key = Key::new(&std::array::from_fn(|_| rng.bits() as u8));
-        let qdisk_votes = settings.qdisk.map_or(0, |qdisk| qdisk.votes);
-        let expected = qdisk::expect(CLUSTER, qdisk_votes, settings.timing.disk_interval_ms, settings.nodes);
+        let expected = qdisk::expect(CLUSTER, settings.timing.disk_interval_ms, settings.nodes);
         let mut world = World {
             now: 0,
             queue: Queue::new(),

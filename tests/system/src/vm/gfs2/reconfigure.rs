@@ -72,8 +72,7 @@ pub fn run(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
 
 const TOPICS: [&str; 5] = ["status", "nodes", "votes", "heuristics", "config status"];
 
-/// Adds a node, which is never started, and changes the interval of the heuristic. The quorum disk keeps its votes,
-/// which are also in its header.
+/// Adds a node, which is never started, and changes the interval of the heuristic.
 fn larger(old: &Cluster) -> Result<Cluster> {
     let mut cluster = old.clone();
     let mut node = cluster.nodes.last().context("a cluster has nodes")?.clone();
