@@ -198,7 +198,9 @@ fn heuristics(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
     writeln!(
         out,
         "With configuration {}, the score of {} is too low to count the quorum disk. Nodes that may fail without its \
-         votes: {}. Correct the heuristics and apply them with a higher version.",
+         votes: {}. Correct the heuristics, and apply them again. If the cluster has lost its quorum, it cannot agree \
+         on that: correct the file, raise its version, compile it with `quorate config compile` into what each \
+         running node boots with, and reboot those nodes. docs/guide/alarms.md has the commands.",
         snapshot.status.config,
         WithNames(snapshot, low.collect::<NodeSet>()),
         render::may_fail_with(snapshot, 0)

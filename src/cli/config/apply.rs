@@ -10,7 +10,7 @@ use super::file::Loaded;
 use super::load::{load_and_warn, warn_of_mistakes};
 use super::preview::{affected, losses, preview};
 use super::services::approvals;
-use super::{disks, file, running, version};
+use super::{disks, file, running, trial, version};
 use crate::api::reply::Activation;
 use crate::api::report::{ConfigStatus, Services, Status};
 use crate::api::{Client, Exit, Failure, Reply, State, socket};
@@ -54,7 +54,7 @@ pub(super) struct Apply {
     /// only show what would change
     #[argh(switch)]
     dry_run: bool,
-    /// apply it even if a running service is known not to start again, a service waits for an evicted node, or a data
+    /// apply it even if a running service is known not to start again, a heuristic would cost the quorum, or a data
     /// disk seems wrong
     #[argh(switch)]
     force: bool,
@@ -98,6 +98,7 @@ impl Apply {
                 if !running.services.is_empty() {
                     self.refuse_losses(&losses(&running, cluster, &present, &agent.report()?))?;
                 }
+                self.refuse_losses(trial::lost_quorum(agent, &running, cluster)?.as_slice())?;
                 // A node that waits for a later configuration may have to skip some.
                 if let Err(why) = change::step(&running, cluster)
                     && agent.report::<Status>()?.gate_open.is_some()

@@ -68,7 +68,7 @@ fn programs_in_an_applied_configuration_are_not_run() {
 #[test]
 fn config_apply_reports_failing_heuristics() {
     let lab = Lab::new("typo", 2, |_| ());
-    let _agents = lab.start_all();
+    let mut agents = lab.start_all();
     let next = |version, link: &str| {
         let probe = Probe::Link(link.try_into().unwrap());
         Cluster { version, ..with_heuristic(&lab.cluster, probe) }
@@ -80,6 +80,12 @@ fn config_apply_reports_failing_heuristics() {
     assert!(printed.contains("the score of my-vm1"), "{printed}");
     let (code, printed) = apply(&lab, &next(3, "lo"), "60");
     assert!(code == Some(0) && printed.contains("is active here."), "{printed}");
+
+    // The last node needs the disk's votes, and could not agree on a correction.
+    drop(agents.pop());
+    agents[0].wait_line("Fenced my-vm2");
+    let (code, printed) = apply(&lab, &next(4, "ol"), "60");
+    assert!(code == Some(5) && printed.contains("this node fails qdisk.heuristic[1] (link ol)"), "{printed}");
 }
 
 #[test]

@@ -110,7 +110,7 @@ fn config_apply_shows_differences_before_it_asks() {
     let old = std::fs::read_to_string("configs/five-node.toml").unwrap();
     let extras =
         "[[mount]]\ndevice = \"lun:0\"\ndirectory = \"/s\"\n[[hook]]\non = [\"alarm\"]\nprogram = \"/bin/tell\"\n";
-    let new = old.replace("version = 1\n", "version = 2\n").replace("score = 2", "score = 3") + extras;
+    let new = old.replace("version = 1\n", "version = 2\n").replace("\"myqdisk\"", "\"other\"") + extras;
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("apply-{}", std::process::id()));
     std::fs::create_dir_all(&dir).unwrap();
     let write = |name: &str, text: &str| {
@@ -124,7 +124,7 @@ fn config_apply_shows_differences_before_it_asks() {
     let reported = "next.toml: version 2, 5 nodes, 9 votes expected
 Differs from the running configuration:
 cluster.version: 1 -> 2
-qdisk.heuristic[1].score: 2 -> 3
+qdisk.label: \"myqdisk\" -> \"other\"
 Takes effect at each node's next boot:
 mount[1]: added: device = \"lun:0\", directory = \"/s\", type = \"gfs2\", options = \"\"
 hook[1]: added: program = \"/bin/tell\", on = [\"alarm\"], timeout_ms = 10000

@@ -19,7 +19,7 @@ const ARROWS: [(&str, &[&str]); 14] = [
     ("api", &["drv"]),
     ("ui", &["api", "base", "disk", "scsi", "config", "cluster", "health", "heuristics", "drv"]),
     ("resource", &["base", "config", "drv"]),
-    ("cli", &["api", "base", "disk", "scsi", "config", "cluster", "health", "drv", "ui", "resource"]),
+    ("cli", &["api", "base", "disk", "scsi", "config", "cluster", "health", "heuristics", "drv", "ui", "resource"]),
     (
         "agent",
         &["api", "base", "wire", "disk", "scsi", "config", "cluster", "health", "heuristics", "drv", "ui", "resource"],

@@ -361,3 +361,19 @@ pub(super) fn truth_failure_outlives_its_node() {
     wait(&mut world, 120 * S);
     assert!(!is_told(&mut world));
 }
+
+/// The last node loses its network, and another one boots. That one takes over, which is why a node that is alone
+/// needs its heuristics too: on a shared LUN the other node cannot show itself while the last one reports quorum.
+pub(super) fn s4_last_node_without_a_network_is_replaced() {
+    for shares_lun in [false, true] {
+        let options = Options { timing: TIMING, heuristics: true, shares_lun, ..Options::calm(2, true) };
+        let (mut world, last, others) = all_in(options);
+        world.power_off(others[0]);
+        reach(&mut world, "one node is left", |world| world.all_in(NodeSet::of(last)));
+        world.cut(&[last], &others, true);
+        world.fail_heuristics(last);
+        world.power_on(others[0], 10 * S);
+        assert!(world.run_until(120 * S, |world| world.gate_open(others[0])), "shared LUN: {shares_lun}");
+        holds(&world);
+    }
+}

@@ -489,6 +489,7 @@ macro_rules! each_directed_scenario {
             truth_restart_of_a_crash_loop_fails,
             truth_failure_outlives_its_node,
             b8_votes_of_the_qdisk_change_only_on_the_qdisk,
+            s4_last_node_without_a_network_is_replaced,
         }
     };
 }
