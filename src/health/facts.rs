@@ -24,7 +24,7 @@ pub struct Facts<'a> {
 /// The faults that only the agent knows. The default has none.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct HostState {
-    /// This node has asked the others for a view without it, or has left.
+    /// This node has left the cluster.
     pub has_left: bool,
     /// The gate is open, but the agent cannot record that for its successor in this boot.
     pub lacks_boot_marker: bool,

@@ -19,6 +19,7 @@ use crate::api::socket::head;
 use crate::base::nearest::Meant;
 use crate::base::{ConfigStamp, Key, NodeSet};
 use crate::cluster::leaving::Stay;
+use crate::cluster::requests::Impediment;
 use crate::cluster::requests::RequestRefused;
 use crate::cluster::status::{DiskRole, NodeStatus};
 use crate::config::show;
@@ -271,7 +272,12 @@ fn fenced(node: &NodeName, ms: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write
 fn left(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
     match snapshot.agent.leaving {
         Some(Leaving::Gone) => Ok(Done),
-        Some(leaving) => outcome(Waiting, leaving, out),
+        Some(leaving) => match snapshot.status.impediment {
+            Some(impediment @ Impediment::Silent(_)) => {
+                outcome(Waiting, format_args!("{leaving}; {}", WithNames(snapshot, impediment)), out)
+            }
+            _ => outcome(Waiting, leaving, out),
+        },
         None => outcome(
             Failed,
             format_args!("this node stays in the cluster: {}", WithNames(snapshot, last_stay(snapshot))),

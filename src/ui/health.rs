@@ -25,7 +25,7 @@ pub fn facts<'a>(snapshot: &Snapshot<'a>) -> Facts<'a> {
     };
     let lacks_path = |index: &usize| agent.disks[*index].paths.in_use < agent.disks[*index].paths.known;
     let host = HostState {
-        has_left: matches!(agent.leaving, Some(Leaving::Asking | Leaving::Gone)),
+        has_left: agent.leaving == Some(Leaving::Gone),
         lacks_boot_marker: agent.lacks_boot_marker,
         missing_mounts: snapshot.missing_mounts().fold(0, |bits, (subject, _)| bits | 1 << subject),
         lockspace_waits: agent.lockspaces.iter().any(|lockspace| lockspace.waits.is_some()),

@@ -100,7 +100,7 @@ impl Operator {
             let lasting = self.onsets.lasting();
             self.notes.lasting = lasting;
             // A node that leaves no longer sees the faults, which is not their end.
-            if !facts.host.has_left {
+            if !matches!(source.leaving, Leaving::Asking { .. } | Leaving::Gone) {
                 let agent = &AgentInfo { lasting, ..*snapshot.agent };
                 self.hooks.on_health(&Snapshot { agent, ..*snapshot }, host == Host::Up);
                 news = (lasting.troubles() != snapshot.agent.lasting.troubles()).then_some(lasting.troubles());

@@ -13,6 +13,7 @@ use quorate::config::{Address, Hook};
 use quorate::disk::NodeFlags;
 use quorate::health::Onsets;
 use quorate::ui::health::{Verdict, facts};
+use quorate::ui::snapshot::Leaving;
 use quorate::ui::{AgentInfo, Snapshot, answer};
 
 use super::service_texts::{CRASHED, Edit, MISSING, REFUSED, TOO_SMALL, UNANSWERED, World};
@@ -268,4 +269,18 @@ fn fences_does_not_deny_an_eviction_that_it_lists() {
     let text = unwrapped(&text);
     assert!(text.contains("by its own clock: its key is gone. It was evicted at"), "{text}");
     assert!(!text.contains("No evictions"), "{text}");
+}
+
+/// It may wait two minutes for a view, and its services are down meanwhile.
+#[test]
+fn a_node_that_has_only_asked_to_leave_still_tells_of_faults() {
+    let mut world = World::new();
+    world.is(1, State::Stopped);
+    for (leaving, want) in [(Leaving::Asking, "service web is not running"), (Leaving::Gone, "this node has left")] {
+        let verdict = world.with_snapshot(|snapshot| {
+            let agent = &AgentInfo { leaving: Some(leaving), ..*snapshot.agent };
+            Verdict(&Snapshot { agent, ..*snapshot }).to_string()
+        });
+        assert!(verdict.contains(want), "{verdict}");
+    }
 }
