@@ -39,6 +39,19 @@ pub fn allowed(before: &Cluster, after: &Cluster, me: NodeId) -> Result<(), Chec
 
 /// Like [`allowed`]. `outage` is the way out for a change that needs all nodes stopped.
 pub fn allowed_or(before: &Cluster, after: &Cluster, me: NodeId, outage: &str) -> Result<(), CheckError> {
+    can_run(before, after, me, outage)?;
+    before.nodes.iter().try_for_each(|node| keeps_identity(node, after))?;
+    timing(&before.timing, &after.timing)
+}
+
+/// Like [`allowed`], for a configuration that the others have agreed on. They may have reached it in several steps.
+pub fn may_catch_up(before: &Cluster, after: &Cluster, me: NodeId) -> Result<(), CheckError> {
+    can_run(before, after, me, REBOOT)?;
+    before.node(me).map_or(Ok(()), |own| keeps_identity(own, after))
+}
+
+/// Checks the settings that a running agent cannot change, in any number of steps.
+fn can_run(before: &Cluster, after: &Cluster, me: NodeId, outage: &str) -> Result<(), CheckError> {
     if after.version <= before.version {
         let (old, new) = (before.version, after.version);
         return refuse!(
@@ -98,17 +111,19 @@ pub fn allowed_or(before: &Cluster, after: &Cluster, me: NodeId, outage: &str) -
             "apply it on another node, and shut node {me} down first"
         );
     }
-    for old in &before.nodes {
-        let id = old.id;
-        if after.node(id).is_some_and(|new| new.name != old.name || new.addresses != old.addresses) {
-            return refuse!(
-                "node {id}";
-                "a running cluster cannot change a node's name or addresses";
-                "remove the node with one change, and add it again with a second"
-            );
-        }
+    Ok(())
+}
+
+fn keeps_identity(old: &Node, after: &Cluster) -> Result<(), CheckError> {
+    let id = old.id;
+    if after.node(id).is_some_and(|new| new.name != old.name || new.addresses != old.addresses) {
+        return refuse!(
+            "node {id}";
+            "a running cluster cannot change a node's name or addresses";
+            "remove the node with one change, and add it again with a second"
+        );
     }
-    timing(&before.timing, &after.timing)
+    Ok(())
 }
 
 impl Fencing {

@@ -115,12 +115,15 @@ impl Configs {
 
     /// Checks a complete configuration and keeps it as the next one.
     fn examine(&mut self, cluster: &Cluster, node: &Node, running: &Cluster) -> Result<Settings, Refusal> {
-        change::allowed(running, cluster, node.id()).map_err(because)?;
+        let settings = Settings::from_cluster(cluster);
+        // The members have judged the way to a configuration that a view names.
+        let is_agreed = node.wanted_config() == Some(settings.stamp());
+        let possible = if is_agreed { change::may_catch_up } else { change::allowed };
+        possible(running, cluster, node.id()).map_err(because)?;
         change::secret_keys(running, cluster).map_err(because)?;
         programs::in_place(running, cluster)?;
-        let settings = Settings::from_cluster(cluster);
-        // It may come from a node that is no member, and has not checked this. One that a view names is past refusal.
-        if node.followed().is_some() && node.wanted_config() != Some(settings.stamp()) {
+        // It may come from a node that is no member, and has not checked this.
+        if node.followed().is_some() && !is_agreed {
             change::step(running, cluster).map_err(because)?;
         }
         if !node.may_stage(&settings) {

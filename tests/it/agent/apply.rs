@@ -9,7 +9,7 @@ use quorate::cluster::Settings;
 use quorate::config::build::LAB_TIMING;
 use quorate::config::{Cluster, Heuristic, Probe, show};
 
-use crate::support::lab::{Lab, tolerate_stalls};
+use crate::support::lab::{Lab, own_address, tolerate_stalls};
 use crate::support::text::unwrapped;
 
 fn with_heuristic(cluster: &Cluster, probe: Probe) -> Cluster {
@@ -133,6 +133,25 @@ fn a_removed_node_learns_of_its_removal_and_stays_out() {
         status.contains("Switch this machine off, or add the node with `quorate config apply` on a member"),
         "{status}"
     );
+}
+
+#[test]
+fn a_node_that_was_off_skips_the_steps_of_a_new_address() {
+    let lab = Lab::new("readdress", 4, |cluster| {
+        tolerate_stalls(cluster);
+        cluster.qdisk = None;
+        cluster.nodes[0].votes = 5;
+    });
+    let mut first = lab.start(1);
+    first.wait_line("Opened the gate");
+    let mut next = Cluster { version: 2, ..lab.cluster.clone() };
+    let mut moved = next.nodes.pop().unwrap();
+    let file = lab.write_config("next", &next);
+    assert_eq!(lab.quorate(1, &["config", "apply", "--yes", &file, "--is-off", "my-vm4"]).0, Some(0));
+    moved.addresses[0].ip = own_address(14);
+    next.nodes.push(moved).unwrap();
+    assert_eq!(apply(&lab, &Cluster { version: 3, ..next }, "60").0, Some(0));
+    lab.start(3).wait_line("Opened the gate");
 }
 
 /// The other nodes ignore such a node, which without this report would look like a network failure.
