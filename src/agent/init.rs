@@ -184,6 +184,7 @@ fn daemon(options: &AgentCommand) -> CannotStart {
         harden();
         let setup = Setup {
             cluster,
+            config_path: Some(path),
             node,
             boot_id,
             emulate: options.emulate.clone(),
@@ -257,8 +258,17 @@ pub fn first_process() -> ! {
     loop {
         let started = configure(&mut consoles).and_then(|(cluster, node)| {
             let (socket, last_words) = (socket::path(socket::NAME), pstore::last_words(cluster.id, true));
-            let setup =
-                Setup { cluster, node, boot_id, emulate: None, workload: true, socket, last_words, claims: Vec::new() };
+            let setup = Setup {
+                cluster,
+                config_path: None,
+                node,
+                boot_id,
+                emulate: None,
+                workload: true,
+                socket,
+                last_words,
+                claims: Vec::new(),
+            };
             watchdog::outlast_suspicion(&setup.cluster, 0);
             consoles.rename(node_name(&setup.cluster, setup.node));
             Agent::start(setup, std::mem::replace(&mut consoles, Consoles::none())).map_err(CannotStart::Runtime)

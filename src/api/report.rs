@@ -251,6 +251,8 @@ pub struct ConfigStatus {
     pub staged: Option<Stamp>,
     #[serde(default)]
     pub refused: Option<Stamp>,
+    #[serde(default)]
+    pub restart_due: bool,
 }
 
 impl ConfigStatus {

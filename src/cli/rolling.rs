@@ -28,6 +28,8 @@ const REBOOT: &str = "systemd-run --on-active=1 --timer-property=AccuracySec=1ms
 const MOUNTS: &str = "findmnt --noheadings --list --types gfs2,ocfs2 --output TARGET || true";
 /// A node must stay healthy for this long. Its reports on standbys and peers take a moment to arrive.
 const STEADY: Duration = Duration::from_secs(2);
+/// Within this time an agent sees that its compiled configuration has changed.
+const INSTALLED_SEEN: Duration = Duration::from_secs(3);
 /// The reasons that a new agent does not inherit. They may be why this command runs.
 const ENDED_BY_RESTART: [Trouble; 4] = [Trouble::RebootDue, Trouble::Locks, Trouble::Bug, Trouble::Selinux];
 
@@ -140,7 +142,7 @@ impl RollingCommand {
         }
         let mut turns = Vec::<Turn>::new();
         for machine in machines {
-            let status: Status = ask(&machine, "status").map_err(|why| (Exit::No, why))?;
+            let status = fresh_status(&machine).map_err(|why| (Exit::No, why))?;
             if status.view != own.view {
                 return Err((Exit::No, format!("{} is not in this node's view; see `quorate nodes`", machine.name())));
             }
@@ -155,6 +157,12 @@ impl RollingCommand {
     fn check(&self, turns: &[Turn], services: &Services) -> Result<(), String> {
         for Turn { machine, status, .. } in turns {
             let name = &status.node_name;
+            if is_not_installed(status) {
+                return Err(format!(
+                    "{name} would not start with the active configuration. Run `quorate setup` with that \
+                     configuration, or compile it to /etc/quorate/config there"
+                ));
+            }
             trouble(status).map_or(Ok(()), |why| Err(format!("{name} says that {why}; see `quorate status` there")))?;
             if let Some(why) = status.needs_reboot.as_ref().filter(|_| self.action == Action::Restart) {
                 return Err(format!("{name} cannot join again without a reboot, because {why}"));
@@ -304,6 +312,20 @@ fn ask<T: DeserializeOwned>(machine: &Machine, command: &str) -> Result<T, Strin
     answer.map_err(|why| format!("`quorate {command}` has failed on {}: {why}", machine.name()))
 }
 
+/// A node's status. Its agent may not have seen yet that the configuration was installed a moment ago.
+fn fresh_status(machine: &Machine) -> Result<Status, String> {
+    let status: Status = ask(machine, "status")?;
+    if !is_not_installed(&status) {
+        return Ok(status);
+    }
+    std::thread::sleep(INSTALLED_SEEN);
+    ask(machine, "status")
+}
+
+fn is_not_installed(status: &Status) -> bool {
+    status.health.iter().flat_map(|health| &health.reasons).any(|reason| reason.kind == Trouble::NotInstalled.as_str())
+}
+
 /// A file system that the node had at the start, and lacks now. The health does not tell of one with `noauto`.
 fn missing_mount(turn: &Turn, now: &Status) -> Option<String> {
     let missing = turn.status.mounted().find(|before| now.mounted().all(|present| present != *before))?;
@@ -349,6 +371,8 @@ mod tests {
         for (trouble, health, want) in [
             (Trouble::NoWatchdog, Health::Ok, false),
             (Trouble::Locks, Health::Degraded, false),
+            (Trouble::RebootDue, Health::Degraded, false),
+            (Trouble::NotInstalled, Health::Degraded, true),
             (Trouble::Standby, Health::Degraded, true),
         ] {
             let reason = Reason { kind: trouble.as_str().into(), health, pending: true, text: String::new() };

@@ -28,8 +28,10 @@ pub const VERSION: u16 = 2;
 const HEAD: usize = 12;
 const TAIL: usize = 4;
 
-/// Tells blobs apart without revealing their keys. Unlike a stamp it covers every setting.
-pub fn fingerprint(blob: &[u8]) -> u64 {
+/// Tells blobs apart without revealing their keys. Unlike a stamp it covers every setting. Padding does not count.
+pub fn fingerprint(bytes: &[u8]) -> u64 {
+    let length = bytes.first_chunk::<HEAD>().map(|head| u32::from_le_bytes([head[8], head[9], head[10], head[11]]));
+    let blob = length.and_then(|length| bytes.get(..(length as usize).checked_add(HEAD + TAIL)?)).unwrap_or(bytes);
     Sha256::digest(blob).iter().take(size_of::<u64>()).fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 

@@ -247,7 +247,8 @@ fn agent(facts: &Facts<'_>, emit: Emit<'_>) {
         (host.in_kernel_domain, Trouble::Selinux.after(BRIEF_MS)),
         (host.root_disk_is_in_trouble, Trouble::RootDisk.after(RETRIED_MS)),
         (host.has_example_key, Trouble::ExampleKey.after(0)),
-        (host.runs_other_version, Trouble::RebootDue.after(PLANNED_MS)),
+        (host.boots_with_another_config, Trouble::NotInstalled.after(PLANNED_MS)),
+        (host.runs_other_version || host.has_old_settings, Trouble::RebootDue.after(PLANNED_MS)),
     ] {
         if is_present {
             emit(reason);

@@ -60,6 +60,10 @@ pub struct HostState {
     pub has_example_key: bool,
     /// Another version of quorate is installed than the one that runs.
     pub runs_other_version: bool,
+    /// The active configuration changes settings that an agent takes only at its start.
+    pub has_old_settings: bool,
+    /// This node would not boot with the active configuration.
+    pub boots_with_another_config: bool,
     /// SELinux runs the agent in the domain `kernel_t`.
     pub in_kernel_domain: bool,
     /// Reads from this node's root disk fail or hang.

@@ -79,6 +79,7 @@ troubles! {
     DiskChange, "disk-change", Degraded, "a change of the data disks is not finished";
     KeyLeft, "key-left", Degraded, "a removed data disk still has a key";
     ChangePending, "change-pending", Degraded, "a new configuration has not become active";
+    NotInstalled, "not-installed", Degraded, "this node would not boot with the active configuration";
     Locks, "locks", Degraded, "POSIX locks are near a limit";
     Standby, "standby", Degraded, "a standby could not take over";
     ServiceFault, "service-fault", Degraded, "a service has failed recently";
@@ -94,7 +95,7 @@ troubles! {
     ExampleKey, "example-key", Degraded, "the cluster's key is the public example";
     Selinux, "selinux", Degraded, "SELinux may hinder the agent";
     Bug, "bug", Degraded, "the agent has met a bug";
-    RebootDue, "reboot-due", Degraded, "another version is installed";
+    RebootDue, "reboot-due", Degraded, "new settings wait for a restart of this agent";
     HookFailed, "hook-failed", Degraded, "a hook has failed";
     Emulated, "emulated", Notice, "the disks are emulated";
     NoWatchdog, "no-watchdog", Notice, "the agent has no watchdog";

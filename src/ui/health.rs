@@ -43,6 +43,8 @@ pub fn facts<'a>(snapshot: &Snapshot<'a>) -> Facts<'a> {
         failed_hook: agent.hooks.failed.map(|number| number - 1),
         has_example_key: [Some(cluster.key), cluster.previous_key].contains(&Some(EXAMPLE_KEY)),
         runs_other_version: agent.installed.is_some_and(|installed| installed != Version::written(agent.version)),
+        has_old_settings: agent.config.has_old_settings,
+        boots_with_another_config: agent.config.boots_with_another,
         in_kernel_domain: agent.in_kernel_domain,
         root_disk_is_in_trouble: agent.root_disk_is_in_trouble,
         is_emulated: agent.emulated,

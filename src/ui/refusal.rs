@@ -139,7 +139,11 @@ impl Display for Consequences<'_> {
                 snapshot.data_device(find_disk(snapshot.agent.cluster, name.as_str()).map_or(0, usize::from))
             ),
             Request::Dismiss => {
-                f.write_str("The alarms about past faults end on this node. Those about a present fault stay.")
+                f.write_str("The alarms about past faults end on this node. Those about a present fault stay.")?;
+                if snapshot.agent.is_init && snapshot.agent.config.boots_with_another {
+                    f.write_str(" You confirm that its next image has the active configuration.")?;
+                }
+                Ok(())
             }
             Request::TestAlarm => f.write_str("The hooks of this node for 'health' and 'alarm' get a test alarm."),
             Request::ExpectPause(seconds) => {

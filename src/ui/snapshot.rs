@@ -89,6 +89,8 @@ pub struct AgentInfo<'a> {
     pub disks: &'a [DiskInfo],
     /// A configuration that this node refused recently, and why.
     pub refused_config: Option<(ConfigStamp, &'a str)>,
+    /// What is left to do for the active configuration.
+    pub config: ConfigInfo,
     /// The hooks of this agent.
     pub hooks: HooksInfo,
     /// The disks are files and reservations are emulated: nothing is actually fenced.
@@ -201,6 +203,15 @@ impl Display for Leaving {
             Leaving::Gone => "this node has left",
         })
     }
+}
+
+/// What is left to do for the active configuration on one node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ConfigInfo {
+    /// The node's compiled file has another one. Of an image, the agent knows only the one that it has booted with.
+    pub boots_with_another: bool,
+    /// It changes settings that an agent takes only at its start.
+    pub has_old_settings: bool,
 }
 
 /// The hooks of an agent.

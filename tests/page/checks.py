@@ -375,7 +375,7 @@ def next_boot(lab, page):
     "file: a change that needs a reboot says so, before and after"
     page.click("Edit the file")
     page.control("cluster.toml").send_keys(Keys.CONTROL, Keys.END, Keys.NULL, '[[hook]]\nprogram = "/bin/true"')
-    apply(page, "next boot")
+    apply(page, "agent starts")
     page.see("Some changes wait for a reboot")
 
 

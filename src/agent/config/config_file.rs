@@ -4,6 +4,7 @@
 use std::fs::OpenOptions;
 use std::io::{self, Read};
 use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
 use std::task::{Context, Poll};
 
 use rustix::fs::OFlags;
@@ -53,7 +54,8 @@ impl ConfigFile {
     }
 }
 
-fn read(path: &str, into: &mut Blob) -> Result<(), Refusal> {
+/// Reads a compiled configuration, and blocks as long as its disk does.
+pub(super) fn read(path: impl AsRef<Path>, into: &mut Blob) -> Result<(), Refusal> {
     into.clear();
     // O_NONBLOCK, because opening a FIFO would wait for its writer.
     let flags = OFlags::NONBLOCK.bits() as i32;

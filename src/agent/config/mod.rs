@@ -2,6 +2,7 @@
 
 pub(super) mod config_area;
 pub(super) mod config_file;
+pub(crate) mod installed;
 pub(super) mod programs;
 pub(super) mod reconfigure;
 pub(super) mod refusal;

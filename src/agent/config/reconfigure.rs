@@ -24,6 +24,7 @@ pub type Blob = heapless::Vec<u8, BLOB_BYTES_MAX>;
 /// The configurations of this node as blobs.
 pub struct Configs {
     running: (ConfigStamp, Box<Blob>),
+    running_fingerprint: u64,
     /// The configuration that the core has staged or is about to stage.
     next: (ConfigStamp, Box<Blob>),
     next_cluster: Box<Cluster>,
@@ -55,6 +56,7 @@ impl Configs {
         // Cannot fail, because the configuration was decoded from a blob.
         let _ = encode(cluster, &mut bytes);
         Configs {
+            running_fingerprint: blob::fingerprint(&bytes),
             running: (Settings::from_cluster(cluster).stamp(), bytes),
             next: (ConfigStamp::NONE, Box::new(Blob::new())),
             next_cluster: Box::new(cluster.clone()),
@@ -139,7 +141,7 @@ impl Configs {
 
     /// The fingerprint of the active configuration, with the settings that wait for the next agent.
     pub fn running_fingerprint(&self) -> u64 {
-        blob::fingerprint(&self.running.1)
+        self.running_fingerprint
     }
 
     /// The staged configuration.
@@ -307,6 +309,7 @@ impl Configs {
             return None;
         }
         core::mem::swap(&mut self.running, &mut self.next);
+        self.running_fingerprint = blob::fingerprint(&self.running.1);
         self.outgoing_is = None;
         self.next.0 = ConfigStamp::NONE;
         Some(&self.next_cluster)

@@ -17,7 +17,7 @@ use crate::drv::os::{process, reset};
 use crate::health::Subjects;
 use crate::heuristics::Tracker;
 use crate::ui::date::WallClock;
-use crate::ui::snapshot::HooksInfo;
+use crate::ui::snapshot::{ConfigInfo, HooksInfo};
 use crate::ui::{AgentInfo, Counter, Memory, Pace, ServiceInfo, Snapshot, snapshot};
 use crate::wire::Refusal;
 
@@ -38,6 +38,7 @@ pub struct Source<'a> {
     pub mismatches: &'a Mismatches,
     pub leaving: Leaving,
     pub refused_config: Option<(ConfigStamp, Why)>,
+    pub config: ConfigInfo,
     pub emulated: bool,
     pub root_disk_is_in_trouble: bool,
     pub started_ms: u64,
@@ -96,6 +97,7 @@ impl Source<'_> {
             mismatches: self.mismatches,
             disks: machine.disks.infos(),
             refused_config: self.refused_config.as_ref().map(|(config, why)| (*config, why.as_str())),
+            config: self.config,
             hooks: notes.hooks,
             emulated: self.emulated,
             is_init: process::is_init(),

@@ -9,6 +9,7 @@ use crate::cluster::event::Event;
 use crate::cluster::leaving::Leaving;
 use crate::config::change;
 use crate::drv::os::clock;
+use crate::ui::snapshot::ConfigInfo;
 use crate::wire::Message;
 
 impl Agent {
@@ -27,8 +28,17 @@ impl Agent {
         }
         probes.follow(cluster.qdisk.as_ref(), now.qdisk.as_ref(), emulate.as_deref());
         change::take_over(cluster, now);
+        self.has_old_settings = **cluster != *now;
         self.data_names.follow(&self.cluster);
         self.fit_watchdog(clock::boottime_ms());
+    }
+
+    /// How far the active configuration has come on this node.
+    pub(super) fn config_info(&self) -> ConfigInfo {
+        ConfigInfo {
+            boots_with_another: !self.installed.is(self.configs.running_fingerprint()),
+            has_old_settings: self.has_old_settings,
+        }
     }
 
     /// Follows the core's data disks. Runs before the core's actions are executed.

@@ -17,6 +17,7 @@ use rustix::event::{PollFd, PollFlags};
 
 use super::config::config_area::ConfigArea;
 use super::config::config_file::ConfigFile;
+use super::config::installed::Installed;
 use super::config::reconfigure::Configs;
 use super::dlm::lockspaces::{CannotStart, Lockspaces};
 use super::dlm::plocks::PlockThread;
@@ -74,6 +75,8 @@ const FLOOD_PAUSE_MS: u64 = 2;
 pub struct Setup {
     /// The checked configuration.
     pub cluster: Box<Cluster>,
+    /// The file from which the next agent will read it; `None` in an image.
+    pub config_path: Option<PathBuf>,
     /// The id of this node.
     pub node: NodeId,
     /// Kernel boot id. In emulation a random number.
@@ -124,6 +127,9 @@ pub struct Agent {
     configs: Box<Configs>,
     config_area: Option<ConfigArea>,
     config_file: ConfigFile,
+    installed: Installed,
+    /// The active configuration differs from `cluster`, in settings that an agent takes only at its start.
+    has_old_settings: bool,
     /// Directory of the emulated disks, if emulated.
     emulate: Option<String>,
     leaving: Leaving,
@@ -152,7 +158,7 @@ pub struct Agent {
 impl Agent {
     /// Binds the sockets, starts the threads, and allocates all memory that the agent will ever need.
     pub fn start(setup: Setup, mut consoles: Consoles) -> io::Result<Agent> {
-        let Setup { cluster, node, boot_id, emulate, workload, socket, last_words, claims } = setup;
+        let Setup { cluster, config_path, node, boot_id, emulate, workload, socket, last_words, claims } = setup;
         zone::follow()?;
         let nonce = Nonce(clock::random_u64());
         let peers = Peers::bind(&cluster, node, nonce).map_err(|error| io::Error::other(error.to_string()))?;
@@ -231,6 +237,8 @@ impl Agent {
             left_file,
             cluster,
             data_names,
+            installed: Installed::start(config_path, configs.running_fingerprint())?,
+            has_old_settings: false,
             configs,
             config_area,
             config_file: ConfigFile::start()?,
@@ -295,6 +303,7 @@ impl Agent {
         self.take_plocks();
         self.take_configs();
         self.take_config_file();
+        self.installed.collect();
         let now_ms = clock::boottime_ms();
         let workload = &mut self.machine.workload;
         workload.turn(now_ms);

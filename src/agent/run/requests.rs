@@ -134,6 +134,7 @@ impl Agent {
             Command::Admit(node) => self.step(Event::Admit(node)),
             Command::Dismiss => {
                 self.operator.hooks.dismiss_failures();
+                self.installed.dismiss(self.configs.running_fingerprint());
                 self.step(Event::Dismiss);
             }
             Command::TestAlarm => self.test_alarm(now_ms),

@@ -27,6 +27,7 @@ impl Agent {
         }
         if now_ms >= self.look_ms {
             self.look_ms = now_ms + LOOK_MS;
+            self.installed.read_again();
             self.look(now_ms);
         }
         let (operator, source, configs, host) = self.parts(now_ms);
@@ -96,6 +97,7 @@ impl Agent {
             mismatches: &self.mismatches,
             leaving: self.leaving,
             refused_config: self.configs.refused(now_ms).map(|(config, why)| (config, because(why))),
+            config: self.config_info(),
             emulated: self.emulated,
             root_disk_is_in_trouble: self.root_disk.is_in_trouble(now_ms),
             started_ms: self.started_ms,

@@ -22,8 +22,17 @@ impl Lone {
         // The kernel chooses the port.
         cluster.nodes[0].addresses[0].port = 0;
         let (node, emulate, socket) = (cluster.nodes[0].id, Some(dir.display().to_string()), dir.join("socket"));
-        let setup =
-            Setup { cluster, node, boot_id: 1, emulate, workload: false, socket, last_words: None, claims: Vec::new() };
+        let setup = Setup {
+            cluster,
+            config_path: None,
+            node,
+            boot_id: 1,
+            emulate,
+            workload: false,
+            socket,
+            last_words: None,
+            claims: Vec::new(),
+        };
         let mut agent = Agent::start(setup, Consoles::none()).unwrap();
         agent.machine.lockspaces = Some(Lockspaces::fake());
         // The children of this process belong to other tests.

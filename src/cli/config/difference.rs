@@ -125,7 +125,10 @@ impl Changes {
         if self.is_empty() {
             print_text("No differences from the running configuration.");
         }
-        let headings = ["Differs from the running configuration:", "Takes effect at each node's next boot:"];
+        let headings = [
+            "Differs from the running configuration:",
+            "Takes effect when a node's agent starts with this configuration:",
+        ];
         for (heading, lines) in headings.iter().zip([&self.now, &self.next_boot]).filter(|(_, lines)| !lines.is_empty())
         {
             print_text(heading);

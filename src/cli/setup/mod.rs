@@ -28,8 +28,10 @@ use std::io::IsTerminal;
 use std::path::Path;
 
 use super::config::{self, Loaded, differences, preview};
+use super::tasks;
 use super::term::{confirm, print_error};
 use crate::api::Exit;
+use crate::api::report::ConfigStatus;
 use crate::api::{Client, Failure};
 use crate::drv::os::lock_file;
 use hosts::Hosts;
@@ -44,6 +46,8 @@ pub use step::{Action, Format, Plan, Problem, Step};
 pub use survey::Survey;
 
 const LOCK: &str = "/run/quorate-setup.lock";
+/// The time limit of a question to an agent.
+const ANSWER_S: u64 = 60;
 const UNCHANGED: &str = "Nothing was changed.";
 
 impl SetupCommand {
@@ -181,7 +185,9 @@ impl SetupCommand {
 
     fn carry_out(&self, steps: &[Step], hosts: &Hosts, goal: &mut Goal, report: &Report) -> (Exit, String) {
         let names = survey::names(&hosts.surveys, &|_| true).unwrap_or_default();
-        let Some(last) = steps.last() else { return (Exit::Ok, format!("Nothing is left to do on {names}.")) };
+        let Some(last) = steps.last() else {
+            return (Exit::Ok, restart_advice(hosts).unwrap_or(format!("Nothing is left to do on {names}.")));
+        };
         goal.cluster.iter().for_each(|cluster| report.agents(&hosts.surveys, cluster));
         report.plan(steps, &hosts.surveys, self.dry_run);
         if self.dry_run {
@@ -200,8 +206,22 @@ impl SetupCommand {
             _ if goal.choices.service.is_some() => "`quorate services` shows where its service runs.",
             _ => "`quorate status` shows its state.",
         };
-        (Exit::Ok, format!("Cluster {} is set up on {names}.\n{next}", goal.choices.name))
+        let advice = if last.action == Action::Reboot { None } else { restart_advice(hosts) };
+        let advice = advice.map_or(String::new(), |advice| format!("\n{advice}"));
+        (Exit::Ok, format!("Cluster {} is set up on {names}.\n{next}{advice}", goal.choices.name))
     }
+}
+
+/// Asks the agents whether they still run with old settings. One that does not answer has a reason in the health.
+fn restart_advice(hosts: &Hosts) -> Option<String> {
+    let machines = hosts.surveys.iter().zip(&hosts.links).filter(|(machine, _)| machine.has("agent"));
+    let due = tasks::all(machines.map(async |(machine, link)| {
+        let answer = link.run("quorate config status --json || true", ANSWER_S).await.ok()?;
+        serde_json::from_str::<ConfigStatus>(&answer).ok()?.restart_due.then(|| machine.name())
+    }));
+    let names = due.into_iter().flatten().collect::<Vec<_>>().join(", ");
+    (!names.is_empty())
+        .then(|| format!("Some new settings are not in effect on {names} until you run `quorate rolling restart`."))
 }
 
 /// Keeps a second run on this machine out, until the file is closed.

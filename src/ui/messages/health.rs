@@ -67,7 +67,10 @@ pub fn clause(snapshot: &Snapshot<'_>, reason: Reason, f: &mut Formatter<'_>) ->
             }
             write!(f, "(check the storage before `quorate fence {first}`)")
         }
-        Trouble::RebootDue if let Some(installed) = agent.installed => {
+        Trouble::RebootDue
+            if let Some(installed) = agent.installed
+                && !agent.config.has_old_settings =>
+        {
             write!(f, "this node runs quorate {} until it is restarted; {installed} is installed", agent.version)
         }
         _ => f.write_str(meaning),
@@ -151,6 +154,13 @@ pub fn advise(snapshot: &Snapshot<'_>, reason: Reason, emit: Emit<'_>) -> fmt::R
              apply the old contents",
             fmt::from_fn(|f| clause(snapshot, reason, f))
         )),
+        Trouble::NotInstalled if reason.counts(&agent.lasting) => emit(format_args!(
+            "this node would not boot with the active configuration, so a power cut can undo changes. {}",
+            how_to_install(snapshot)
+        )),
+        Trouble::RebootDue if agent.config.has_old_settings && reason.counts(&agent.lasting) => {
+            emit(format_args!("some new settings are not in effect on this node. {}", how_to_restart(snapshot)))
+        }
         Trouble::LargeFrames => emit(format_args!(
             "small frames from {nodes} arrive, but those of {FRAME_BYTES_MAX} bytes do not, so a failover may hang. \
              Check the MTU of each network interface and switch port on the way"
@@ -193,6 +203,22 @@ pub fn advise(snapshot: &Snapshot<'_>, reason: Reason, emit: Emit<'_>) -> fmt::R
         Trouble::ForgetsKeys => forgets_keys(snapshot, emit),
         _ => Ok(()),
     }
+}
+
+/// The way to make a node boot with the active configuration.
+pub fn how_to_install(snapshot: &Snapshot<'_>) -> &'static str {
+    if snapshot.agent.is_init {
+        return "Give each node a new image, and then run `dismiss` there, or reboot it";
+    }
+    "Run `quorate setup` with that configuration, or compile it to the file that each agent starts with"
+}
+
+/// The way to put the settings into effect that an agent takes only at its start.
+pub fn how_to_restart(snapshot: &Snapshot<'_>) -> &'static str {
+    if snapshot.agent.is_init {
+        return "Reboot one node after the other from its new image";
+    }
+    "When all nodes would boot with them, run `quorate rolling restart`"
 }
 
 fn kept_out(snapshot: &Snapshot<'_>, emit: Emit<'_>) -> fmt::Result {

@@ -68,6 +68,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
     };
     document("config-status", snapshot, out, |json| {
         json.object("active", |json| stamp(json, snapshot.status.config))?;
+        json.flag("restart_due", snapshot.agent.config.has_old_settings)?;
         json.flag("previous_key", snapshot.agent.cluster.previous_key.is_some())?;
         json.list("old_key", |list| ids(snapshot.agent.old_key, list))?;
         match snapshot.agent.refused_config {

@@ -82,6 +82,7 @@ pub fn with_snapshot<T>(
         without_panic: None,
         lacks_boot_marker: false,
         refused_config: None,
+        config: Default::default(),
         emulated,
     };
     let mut traces = Ring::new();

@@ -42,6 +42,7 @@ fn threads_for_heartbeats_and_disks_have_real_time_priority() {
         of("flusher", urgent),
         of("config", ORDINARY),
         of("config-file", ORDINARY),
+        of("installed", ORDINARY),
         of("mounts", ORDINARY),
         of("root-disk", ORDINARY),
         of("uplink", ORDINARY),

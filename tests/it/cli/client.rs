@@ -125,7 +125,7 @@ fn config_apply_shows_differences_before_it_asks() {
 Differs from the running configuration:
 cluster.version: 1 -> 2
 qdisk.label: \"myqdisk\" -> \"other\"
-Takes effect at each node's next boot:
+Takes effect when a node's agent starts with this configuration:
 mount[1]: added: device = \"lun:0\", directory = \"/s\", type = \"gfs2\", options = \"\"
 hook[1]: added: program = \"/bin/tell\", on = [\"alarm\"], timeout_ms = 10000
 The running cluster switches to this configuration, and no node restarts.

@@ -113,9 +113,28 @@ fn only_a_node_that_does_not_answer_is_left_out() {
 fn rolling_and_report_take_the_nodes_from_the_agent() {
     let Some(Running { machines, .. }) = &Running::new("the_nodes_from_the_agent", "") else { return };
     machines.run("n1", "cd /etc/quorate; sed s/n2/n3/ cluster.toml | quorate config compile /dev/stdin -o config");
-    let plan = machines.run("n1", "quorate rolling restart --dry-run");
-    assert!(plan.starts_with("Restarts the agent on n2, n1,"), "{plan}");
     machines.run("n1", "quorate report -o r.tgz && tar tf r.tgz | grep /n2/");
+    let plan = || machines.run("n1", "quorate rolling restart --dry-run 2>&1; :");
+    wait_until("rolling refuses", || plan().contains("n1 would not start with the active"));
+    machines.run("n1", "cd /etc/quorate; quorate config compile cluster.toml -o config");
+    wait_until("rolling has a plan", || plan().starts_with("Restarts the agent on n2, n1,"));
+}
+
+#[test]
+fn setup_names_the_restart_that_a_new_hook_needs() {
+    let Some(Running { machines, .. }) = &Running::new("the_restart_of_a_new_hook", "") else { return };
+    machines.stand_in(
+        "systemctl",
+        "[ $1 != restart ] || { quorate leave --yes --to-restart && touch /etc/start && quorate wait --active; }",
+    );
+    machines.run("n1", r#"sed -i /^version/d /etc/template; echo '[[hook]]\nprogram = "/bin/true"' >>/etc/template"#);
+    for _ in 0..2 {
+        machines.play(0, &["not in effect on n1, n2 until you run `quorate rolling restart`"]);
+    }
+    machines.run("n2", "quorate check | grep 'OK - unless this lasts: .*new settings wait for a restart'");
+    machines.run("n1", "quorate rolling restart --yes --timeout 60");
+    machines.play(0, &["Nothing is left to do"]);
+    machines.run("n2", "quorate check | grep 'all nodes are'");
 }
 
 #[test]

@@ -391,6 +391,7 @@ pub fn with_plocks<T>(
         without_panic: None,
         lacks_boot_marker: false,
         refused_config: None,
+        config: Default::default(),
         emulated: false,
     };
     run(&Snapshot { status, agent: &agent, traces })
