@@ -3,6 +3,7 @@
 use core::fmt::{self, Write};
 
 use super::json::Json;
+use super::messages::health::{how_to_install, how_to_restart};
 use super::messages::{Now, When, WithNames};
 use super::query::{Goal, Query, RhcsQuery, SocketQuery};
 use super::refusal::{Consequences, Refusal, refusal};
@@ -10,7 +11,7 @@ use super::render;
 use super::reply::{Outcome, outcome, plain, with_value};
 use super::request::{NodeName, Request};
 use super::services::{progress, requests, rgmanager};
-use super::snapshot::{AgentEvent, Leaving, Snapshot};
+use super::snapshot::{AgentEvent, DiskCopy, Leaving, Snapshot};
 use super::usage::{self, Misuse};
 use super::wrap::Wrap;
 use crate::api::Exit;
@@ -96,6 +97,7 @@ pub fn answer(line: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::
             |json| json.object("value", |json| json.number("next", snapshot.traces.next_number())),
         ),
         SocketQuery::IsActive(config) => activation(config, snapshot, out),
+        SocketQuery::ConfigStore => plain(out, |text| stored(snapshot, text)),
         SocketQuery::ConfigRunning => running_config(snapshot, out),
         // The agent's loop carries these out, and replies itself.
         SocketQuery::ConfigEquals(_) | SocketQuery::ConfigPut(..) | SocketQuery::ConfigApply(_) => {
@@ -181,6 +183,40 @@ fn activation(asked: ConfigStamp, snapshot: &Snapshot<'_>, out: &mut dyn Write) 
         })
     };
     with_value(out, decide, |json| json.object("value", details))
+}
+
+/// `Done` if nothing more will happen by itself to make the active configuration survive a power cut.
+fn stored(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
+    let Snapshot { status, agent, .. } = *snapshot;
+    let mut is_on_disk = false;
+    // A node that is no member has only caught up.
+    if let Some(qdisk) = status.qdisk.filter(|_| status.gate_open.is_some()) {
+        // The copy is of use only if a slot names it. A view that holds the disk is in a slot before it is active.
+        let is_named = |since_ms: u64| {
+            status.view.as_ref().is_some_and(|(view, _)| view.holds_qdisk)
+                || qdisk.good_ms_ago.is_some_and(|ago_ms| since_ms + qdisk.cycle_ms + ago_ms <= agent.now_ms)
+        };
+        match agent.config.copy {
+            DiskCopy::NoRoom => writeln!(out, "The quorum disk is too small for a copy of the configuration.")?,
+            DiskCopy::Stored(since_ms) if is_named(since_ms) => is_on_disk = true,
+            copy if copy != DiskCopy::Failed && qdisk.usable && status.quorate => {
+                return outcome(Waiting, "it is not on the quorum disk yet", out);
+            }
+            _ if agent.config.boots_with_another => {
+                return outcome(Failed, "this node cannot store it on the quorum disk", out);
+            }
+            // After a power cut this node would pass it on.
+            _ => {}
+        }
+    }
+    if agent.config.boots_with_another {
+        let risk = if is_on_disk { "" } else { ", so the change would not survive a power cut" };
+        writeln!(out, "This node still boots with another configuration{risk}. {}.", how_to_install(snapshot))?;
+    }
+    if agent.config.has_old_settings {
+        writeln!(out, "Some new settings are not in effect yet. {}.", how_to_restart(snapshot))?;
+    }
+    Ok(Done)
 }
 
 /// A mistake in the heuristics of the active configuration costs every node the quorum disk's votes.

@@ -212,6 +212,22 @@ pub struct ConfigInfo {
     pub boots_with_another: bool,
     /// It changes settings that an agent takes only at its start.
     pub has_old_settings: bool,
+    /// Its copy on the quorum disk.
+    pub copy: DiskCopy,
+}
+
+/// An agent's knowledge of the copy of the active configuration on the quorum disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum DiskCopy {
+    /// The agent has not stored it, or seen it there.
+    #[default]
+    Unknown,
+    /// It was there at this time.
+    Stored(u64),
+    /// The disk is too small.
+    NoRoom,
+    /// The last attempt has failed.
+    Failed,
 }
 
 /// The hooks of an agent.

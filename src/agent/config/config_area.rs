@@ -1,5 +1,5 @@
 //! Stores configurations on the quorum disk. The coordinator keeps the active one there, and a node that lacks a
-//! configuration named by a view reads it.
+//! configuration named by a view reads it. A member on which `config apply` waits stores it too, with the same bytes.
 //!
 //! This uses a separate thread, so that a hanging disk blocks nothing else. Late writes are harmless, see
 //! `disk::config_area`.
@@ -11,9 +11,10 @@ use super::reconfigure::{Blob, Configs};
 use super::refusal::{Refusal, because};
 use crate::agent::storage::disks::Opener;
 use crate::agent::worker::Worker;
-use crate::base::{ConfigStamp, Key};
+use crate::base::{ConfigStamp, Key, View};
 use crate::cluster::Node;
 use crate::drv::disk::config_area::{AreaError, copy_memory};
+use crate::ui::snapshot::DiskCopy;
 use crate::wire::keys::KEYS;
 
 /// Delay between the activation of a view and storing its configuration. There is no hurry, and a fence may be in
@@ -21,6 +22,8 @@ use crate::wire::keys::KEYS;
 const KEEP_AFTER_MS: u64 = 2_000;
 /// Delay after a disk error.
 const RETRY_MS: u64 = 30_000;
+/// The number of steps that store a configuration; see `keep`.
+const STEPS: u32 = 3;
 /// Interval between searches for a configuration.
 const SEARCH_MS: u64 = 2_000;
 
@@ -76,7 +79,8 @@ enum Outcome {
     Kept,
     Found,
     Nothing,
-    Failed(Refusal),
+    /// With `DiskCopy::NoRoom` or `DiskCopy::Failed`.
+    Failed(Refusal, DiskCopy),
 }
 
 /// The main loop's interface to the thread.
@@ -86,6 +90,12 @@ pub struct ConfigArea {
     blob: Option<Box<Blob>>,
     /// The configuration being stored, and the number of completed steps.
     kept: (ConfigStamp, u32),
+    /// The uuid of the disk that those steps were for. A disk that was formatted again has another one.
+    disk: u128,
+    /// The result of those steps.
+    copy: DiskCopy,
+    /// The configuration for whose copy a client has asked.
+    asked: ConfigStamp,
     /// Earliest time to store it.
     keep_ms: Option<u64>,
     /// Earliest time to search for a missing configuration.
@@ -103,6 +113,9 @@ impl ConfigArea {
             thread,
             blob: Some(Box::new(Blob::new())),
             kept: (ConfigStamp::NONE, 0),
+            disk: 0,
+            copy: DiskCopy::Unknown,
+            asked: ConfigStamp::NONE,
             keep_ms: None,
             search_ms: 0,
             reported: Refusal::new(),
@@ -112,6 +125,21 @@ impl ConfigArea {
     /// Ready when the thread has completed a job.
     pub fn poll_done(&self, cx: &mut Context<'_>) -> Poll<()> {
         self.thread.poll_done(cx)
+    }
+
+    /// Stores the active configuration without delay, even if this node is not the coordinator.
+    pub fn store_now(&mut self, now_ms: u64, node: &Node) {
+        let (config, _) = node.configs_of(node.id());
+        if self.asked != config {
+            self.asked = config;
+            self.keep_ms = Some(now_ms);
+        }
+    }
+
+    /// What this node knows of the copy of the active configuration.
+    pub fn copy(&self, node: &Node) -> DiskCopy {
+        let is_current = |view: &View| (view.config, view.qdisk_uuid) == (self.kept.0, self.disk);
+        if node.followed().is_some_and(|(view, _)| is_current(view)) { self.copy } else { DiskCopy::Unknown }
     }
 
     /// Collects the finished job and, unless this node is leaving, submits the next. Returns a configuration that was
@@ -145,8 +173,12 @@ impl ConfigArea {
         match what {
             Outcome::Found => return Some(config),
             Outcome::Nothing => {}
-            Outcome::Kept => self.kept = (config, if self.kept.0 == config { self.kept.1 + 1 } else { 1 }),
-            Outcome::Failed(why) => {
+            Outcome::Kept => {
+                self.kept.1 += 1;
+                self.copy = if self.kept.1 == STEPS { DiskCopy::Stored(now_ms) } else { DiskCopy::Unknown };
+            }
+            Outcome::Failed(why, copy) => {
+                self.copy = copy;
                 (self.keep_ms, self.search_ms) = (Some(now_ms + RETRY_MS), now_ms + RETRY_MS);
                 if self.reported != why {
                     log::warn!(
@@ -167,23 +199,29 @@ impl ConfigArea {
         }
     }
 
-    /// Stores the active configuration if this node coordinates an active view that uses it. Writes the previous-key
-    /// copy first, which nodes with older images need, and finishes by erasing the previous-key copy in the alternate
-    /// location.
+    /// Stores the active configuration if an active view uses it, and this node coordinates or was asked. Writes the
+    /// previous-key copy first, which nodes with older images need, and finishes by erasing the previous-key copy in
+    /// the alternate location.
     fn keep(&mut self, now_ms: u64, node: &Node, configs: &mut Configs) {
         let (config, _) = node.configs_of(node.id());
-        let leads = node.coordinator() == Some(node.id())
-            && node.followed().is_some_and(|(view, active)| active && view.config == config);
-        if !leads {
+        let is_asked = self.asked == config;
+        let is_keeper = is_asked || node.coordinator() == Some(node.id());
+        let Some((view, _)) = node.followed().filter(|(view, active)| is_keeper && *active && view.config == config)
+        else {
             self.kept.0 = ConfigStamp::NONE;
             self.keep_ms = None;
             return;
+        };
+        if (self.kept.0, self.disk) != (config, view.qdisk_uuid) {
+            self.kept = (config, 0);
+            self.disk = view.qdisk_uuid;
+            self.copy = DiskCopy::Unknown;
         }
-        if now_ms < *self.keep_ms.get_or_insert(now_ms + KEEP_AFTER_MS) {
+        if now_ms < *self.keep_ms.get_or_insert(if is_asked { now_ms } else { now_ms + KEEP_AFTER_MS }) {
             return;
         }
         let Some(blob) = &mut self.blob else { return };
-        let what = match if self.kept.0 == config { self.kept.1 } else { 0 } {
+        let what = match self.kept.1 {
             0 => match configs.cover_running(1, blob) {
                 Some(key) => Task::Write { copy: 1, key },
                 None => Task::Wipe { version: config.version, copy: 1 },
@@ -208,18 +246,22 @@ impl ConfigArea {
 
 fn run(job: Job, opener: &mut Opener<dyn Area>, memory: &mut [u8]) -> Done {
     let Job { config, mut blob, what } = job;
-    let mut work = || -> Result<Outcome, Refusal> {
-        let mut device = opener().map_err(because)?;
+    let failed = |error: AreaError| {
+        let copy = if matches!(error, AreaError::Small { .. }) { DiskCopy::NoRoom } else { DiskCopy::Failed };
+        (because(error), copy)
+    };
+    let mut work = || -> Result<Outcome, (Refusal, DiskCopy)> {
+        let mut device = opener().map_err(|error| (because(error), DiskCopy::Failed))?;
         match &what {
             Task::Write { copy, key } => {
-                device.write(config, *copy, &blob, key, memory).map_err(because)?;
+                device.write(config, *copy, &blob, key, memory).map_err(failed)?;
                 Ok(Outcome::Kept)
             }
             Task::Wipe { version, copy } => {
-                device.wipe(*version, *copy, memory).map_err(because)?;
+                device.wipe(*version, *copy, memory).map_err(failed)?;
                 Ok(Outcome::Kept)
             }
-            Task::Read(keys) => match device.read(config, keys, memory).map_err(because)? {
+            Task::Read(keys) => match device.read(config, keys, memory).map_err(failed)? {
                 Some(found) => {
                     blob.clear();
                     Ok(if blob.extend_from_slice(found).is_ok() { Outcome::Found } else { Outcome::Nothing })
@@ -228,7 +270,7 @@ fn run(job: Job, opener: &mut Opener<dyn Area>, memory: &mut [u8]) -> Done {
             },
         }
     };
-    let what = work().unwrap_or_else(Outcome::Failed);
+    let what = work().unwrap_or_else(|(why, copy)| Outcome::Failed(why, copy));
     Done { config, blob, what }
 }
 
@@ -237,7 +279,7 @@ mod tests {
     use super::*;
     use crate::base::trace::Ring;
     use crate::base::view::Incarnations;
-    use crate::base::{DiskChanges, DiskSet, Incarnation, NodeId, NodeSet, Nonce, Phase, Term, View, ViewId};
+    use crate::base::{DiskChanges, DiskSet, Incarnation, NodeId, NodeSet, Nonce, Phase, Term, ViewId};
     use crate::cluster::Settings;
     use crate::cluster::event::{Actions, Boot, Event};
     use crate::config::build::Loopback;
@@ -351,7 +393,7 @@ mod tests {
             Ok(Box::new(Fake(held[opened - 1])) as _)
         });
         let done = run(job(Task::Write { copy: 0, key: Key::new(&[1; 32]) }), &mut opener, &mut []);
-        assert!(matches!(&done.what, Outcome::Failed(why) if why.contains("not a block device")));
+        assert!(matches!(&done.what, Outcome::Failed(why, DiskCopy::Failed) if why.contains("not a block device")));
         assert!(matches!(run(read(), &mut opener, &mut []).what, Outcome::Found));
     }
 }

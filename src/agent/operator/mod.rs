@@ -67,6 +67,8 @@ pub(crate) struct Orders {
     pub command: Option<(Request, Command)>,
     /// A configuration that has passed all checks.
     pub config: Option<Settings>,
+    /// A client waits for the copy of the active configuration on the quorum disk.
+    pub stores_config: bool,
 }
 
 impl Operator {
@@ -223,6 +225,7 @@ impl Desk<'_> {
                 return reply::plain(out, |text| self.host.down(now_ms, stopped, stop_ms, text));
             }
             query => {
+                self.orders.stores_config |= query == SocketQuery::ConfigStore;
                 let typed = if let SocketQuery::Console(query) = &query { Some(query) } else { None };
                 let mut written = Ok(());
                 self.answer(typed, &mut |snapshot| written = answer::answer(line, snapshot, out));

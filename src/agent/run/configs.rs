@@ -9,7 +9,7 @@ use crate::cluster::event::Event;
 use crate::cluster::leaving::Leaving;
 use crate::config::change;
 use crate::drv::os::clock;
-use crate::ui::snapshot::ConfigInfo;
+use crate::ui::snapshot::{ConfigInfo, DiskCopy};
 use crate::wire::Message;
 
 impl Agent {
@@ -38,6 +38,7 @@ impl Agent {
         ConfigInfo {
             boots_with_another: !self.installed.is(self.configs.running_fingerprint()),
             has_old_settings: self.has_old_settings,
+            copy: self.config_area.as_ref().map_or(DiskCopy::Unknown, |area| area.copy(&self.node)),
         }
     }
 

@@ -40,6 +40,11 @@ impl Agent {
         if let Some(settings) = &orders.config {
             self.apply(settings);
         }
+        if orders.stores_config
+            && let Some(area) = &mut self.config_area
+        {
+            area.store_now(now_ms, &self.node);
+        }
         if let Some((_, command)) = orders.command {
             self.carry_out(now_ms, command);
         }

@@ -166,7 +166,7 @@ impl Apply {
         self.await_effect(agent, ConfigStamp { version: active.version, digest: active.digest }, "", &[])
     }
 
-    /// Waits for the configuration, for its disks, and for these services. `approvals`: see `follow`.
+    /// Waits for the configuration, for its copy, for its disks, and for these services. `approvals`: see `follow`.
     fn await_effect(
         &self,
         agent: Client<'_>,
@@ -176,10 +176,30 @@ impl Apply {
     ) -> Result<Exit, Failure> {
         match self.follow(config, approvals)? {
             Exit::Ok => {
+                self.await_copy(agent)?;
                 await_disks(agent, Wait::new("quorate config", self.timeout.unwrap_or(DONE_WITHIN_S)))?;
                 self.follow_services(services)
             }
             exit => Ok(exit),
+        }
+    }
+
+    /// Waits until the quorum disk has the active configuration, and says what is left for the operator to do.
+    fn await_copy(&self, agent: Client<'_>) -> Result<(), Failure> {
+        let mut wait = Wait::new("quorate config", self.timeout.unwrap_or(TIMEOUT_S));
+        loop {
+            let Reply { state, text, .. }: Reply = agent.poll(SocketQuery::ConfigStore)?;
+            if state == State::Done {
+                text.lines().for_each(print_text);
+                return Ok(());
+            }
+            let why = format!("the configuration is active, but may not survive a power cut: {text}");
+            // Setup installs it on each node next, and a broken disk must not keep it from that.
+            if state == State::Failed && self.running_only {
+                print_error(format_args!("quorate config: {why}"));
+                return Ok(());
+            }
+            wait.pause(&why)?;
         }
     }
 

@@ -46,6 +46,9 @@ pub enum SocketQuery<'a> {
     EventsSince(u64),
     /// Is this configuration active here, and do its heuristics succeed? A `reply::Activation`.
     IsActive(ConfigStamp),
+    /// Store the active configuration on the quorum disk. `Done` if it is there, or need not or cannot ever be.
+    /// The text then says what is left to do. `Failed` while the disk fails.
+    ConfigStore,
     /// Has the active configuration this `blob::fingerprint`?
     ConfigEquals(u64),
     /// A piece of a new configuration: its offset, and its bytes as hex digits.
@@ -104,6 +107,7 @@ impl<'a> SocketQuery<'a> {
             "may mount" => SocketQuery::MayMount,
             "data" => SocketQuery::DataDisks,
             "config running" => SocketQuery::ConfigRunning,
+            "config store" => SocketQuery::ConfigStore,
             "leaving" => SocketQuery::Left,
             "hooks done" => SocketQuery::HooksDone,
             "system up" => SocketQuery::SystemUp,
@@ -163,6 +167,7 @@ impl<'a> SocketQuery<'a> {
         match self {
             SocketQuery::Console(Query::Do(_) | Query::May(_)) | SocketQuery::Verdict(_) => true,
             SocketQuery::Forced(_) | SocketQuery::ConfigPut(..) | SocketQuery::ConfigApply(_) => true,
+            SocketQuery::ConfigStore => true,
             // This query is a step of `config apply`, and the answer depends on the secret keys.
             SocketQuery::ConfigEquals(_) => true,
             SocketQuery::Installed(_) | SocketQuery::SystemUp | SocketQuery::SystemDown => true,
@@ -202,6 +207,7 @@ impl Display for SocketQuery<'_> {
             SocketQuery::Verdict(command) => write!(f, "verdict {command}"),
             SocketQuery::ServiceState(name) => write!(f, "service-state {name}"),
             SocketQuery::ConfigRunning => f.write_str("config running"),
+            SocketQuery::ConfigStore => f.write_str("config store"),
             SocketQuery::Left => f.write_str("leaving"),
             SocketQuery::EventsSince(number) => write!(f, "events since {number}"),
             SocketQuery::IsActive(config) => write!(f, "config status {} {:08x}", config.version, config.digest),
@@ -253,11 +259,12 @@ mod tests {
         "logout",
     ];
     /// Modifying queries other than operator requests.
-    const CHANGE: [&str; 8] = [
+    const CHANGE: [&str; 9] = [
         "installed 1.0.0",
         "system up",
         "system down",
         "config apply",
+        "config store",
         "config equals 7",
         "config put 0 00",
         "forced register /dev/sda",

@@ -70,6 +70,10 @@ pub fn answer(command: &ServiceCommand, snapshot: &Snapshot<'_>, out: &mut dyn W
     if progress == api::State::Done && should_last && snapshot.agent.cluster.qdisk.is_none() {
         writeln!(out, "There is no quorum disk, so this is forgotten if most nodes reboot at once.")?;
     }
+    let lacks_qdisk = status.qdisk.is_some() && status.view.as_ref().is_some_and(|(view, _)| !view.holds_qdisk);
+    if progress == api::State::Done && lacks_qdisk && request.verb != Verb::Restart {
+        writeln!(out, "The quorum disk is not in use, so this may be forgotten if most nodes reboot at once.")?;
+    }
     Ok(progress)
 }
 

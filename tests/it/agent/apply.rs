@@ -99,6 +99,23 @@ fn a_node_that_is_off_raises_no_alarm_about_its_configuration() {
     assert!(!events.iter().any(|event| event.contains("does not vote with it")), "{events:#?}");
 }
 
+#[test]
+fn a_change_survives_a_power_cut_straight_after_its_success() {
+    let lab = Lab::new("power-cut", 2, |cluster| cluster.timing = LAB_TIMING);
+    let mut agents = lab.start_all();
+    // One of the two is not the coordinator.
+    for (node, version) in [(1, 2), (2, 3)] {
+        let file = lab.write_config("next", &Cluster { version, ..lab.cluster.clone() });
+        let (code, out, err) = lab.quorate(node, &["config", "apply", "--yes", &file]);
+        agents.clear();
+        assert!(code == Some(0) && out.contains("still boots with another configuration."), "{out}{err}");
+        agents = lab.start_all();
+        let status: ConfigStatus = Client::new(Some(&lab.socket(1))).report().unwrap();
+        assert_eq!(status.active.version, version);
+        assert!(lab.quorate(1, &["status", "--json"]).1.contains("not-installed"));
+    }
+}
+
 /// With its old image the removed node would form a cluster of its own. There is no quorum disk that could tell it of
 /// its removal.
 #[test]

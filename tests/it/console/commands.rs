@@ -95,6 +95,30 @@ fn config_status_fails_for_another_configuration() {
 }
 
 #[test]
+fn a_change_is_done_only_with_its_copy_on_the_quorum_disk() {
+    use quorate::ui::snapshot::{ConfigInfo, DiskCopy};
+    for (copy, is_usable, boots_with_another, want) in [
+        (DiskCopy::Unknown, true, true, State::Waiting),
+        (DiskCopy::Unknown, false, true, State::Failed),
+        (DiskCopy::Failed, true, true, State::Failed),
+        (DiskCopy::Failed, false, false, State::Done),
+        (DiskCopy::NoRoom, true, true, State::Done),
+        (DiskCopy::Stored(0), true, true, State::Done),
+    ] {
+        let mut status = active();
+        status.qdisk.as_mut().unwrap().usable = is_usable;
+        with(&status, &cluster(), |snapshot| {
+            let config = ConfigInfo { copy, boots_with_another, has_old_settings: false };
+            let agent = &quorate::ui::AgentInfo { config, ..*snapshot.agent };
+            let reply =
+                crate::support::scene::reply::<()>("config store", &quorate::ui::Snapshot { agent, ..*snapshot });
+            assert_eq!(reply.state, want, "{config:?}");
+            assert_eq!(reply.text.contains("would not survive"), copy == DiskCopy::NoRoom, "{}", reply.text);
+        });
+    }
+}
+
+#[test]
 fn long_output_is_paged() {
     in_session(|session| {
         session.type_in(b"terminal length 5\r");
