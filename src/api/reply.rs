@@ -77,8 +77,8 @@ pub struct Events {
 pub struct Activation {
     /// A different configuration has become active in its place.
     pub replaced: bool,
-    /// The ids of the members that do not have it yet.
-    pub missing: Vec<u8>,
+    /// How recently a member has shown that it has neither this configuration nor another one of its version.
+    pub lacking_ms_ago: Option<u64>,
 }
 
 /// The secrets of the active configuration, by their ids (`base::Key::id`). The reply's text has the rest, as TOML.

@@ -240,9 +240,10 @@ fn fencing(facts: &Facts<'_>, emit: Emit<'_>) {
 fn agent(facts: &Facts<'_>, emit: Emit<'_>) {
     let host = &facts.host;
     emit(Trouble::Mismatch.after(BRIEF_MS).of_nodes(host.mismatched));
+    let change_ms = if facts.status.rivals_of_staged().is_empty() { RETRIED_MS } else { BRIEF_MS };
     for (is_present, reason) in [
         (facts.status.alarms.unfinished_steps > 0, Trouble::Bug.after(BRIEF_MS)),
-        (facts.status.staged().is_some(), Trouble::ChangePending.after(RETRIED_MS)),
+        (facts.status.staged().is_some(), Trouble::ChangePending.after(change_ms)),
         (host.has_mount_without_panic, Trouble::NoPanic.after(BRIEF_MS)),
         (host.in_kernel_domain, Trouble::Selinux.after(BRIEF_MS)),
         (host.root_disk_is_in_trouble, Trouble::RootDisk.after(RETRIED_MS)),

@@ -178,9 +178,10 @@ fn activation(asked: ConfigStamp, snapshot: &Snapshot<'_>, out: &mut dyn Write) 
     };
     let details = |json: &mut Json<'_>| {
         json.flag("replaced", replaced)?;
-        json.list("missing", |list| {
-            render::missing_config(snapshot).iter().try_for_each(|id| list.number("", id.get()))
-        })
+        let status = snapshot.status;
+        let lacking = status.lacking_staged().without(status.rivals_of_staged());
+        let members = status.nodes.iter().filter(|node| node.member && lacking.contains(node.id));
+        json.maybe_number("lacking_ms_ago", members.filter_map(|node| node.seen_ms_ago).min())
     };
     with_value(out, decide, |json| json.object("value", details))
 }

@@ -246,7 +246,7 @@ impl Apply {
     /// each node's list of allowed resources.
     fn follow(&self, config: ConfigStamp, approvals: &str) -> Result<Exit, Failure> {
         let until = Instant::now() + Duration::from_secs(self.timeout.unwrap_or(TIMEOUT_S));
-        let mut hint_at = (!approvals.is_empty()).then(|| until.min(Instant::now() + REFUSED_AFTER));
+        let mut hint_at = (!approvals.is_empty()).then(|| Instant::now() + REFUSED_AFTER);
         let mut printed = String::new();
         loop {
             let Reply { state, text, value } =
@@ -263,7 +263,9 @@ impl Apply {
                 State::Failed => return Ok(Exit::No),
             }
             let now = Instant::now();
-            if value.is_some_and(|progress| !progress.missing.is_empty()) && hint_at.take_if(|at| now >= *at).is_some()
+            // A member that is silent has refused nothing.
+            if let Some(ago_ms) = value.and_then(|progress| progress.lacking_ms_ago)
+                && hint_at.take_if(|at| now >= *at + Duration::from_millis(ago_ms)).is_some()
             {
                 print_error(format_args!(
                     "They have probably refused it; `quorate config status` there shows why. Every node needs these \
@@ -272,7 +274,7 @@ impl Apply {
             }
             if now >= until {
                 print_error(
-                    "Gave up waiting. The agents continue as soon as they can, unless you apply another one. \
+                    "Gave up waiting. The change stays pending until it can become active, or you apply another one. \
                      Until then, no node can begin to use a data disk that this one removes. \
                      `quorate config status` on each node shows what it waits for, or why it refuses.",
                 );

@@ -102,6 +102,12 @@ impl Status {
         })
     }
 
+    /// The members that have staged other contents under the same version. Only a later version ends that.
+    pub fn rivals_of_staged(&self) -> NodeSet {
+        let Some(staged) = self.staged() else { return NodeSet::EMPTY };
+        self.nodes_with(|node| node.member && node.staged.version == staged.version && node.staged != staged)
+    }
+
     /// The members that are not heard now, if this node has quorum.
     pub fn silent(&self) -> NodeSet {
         if let Some(Impediment::Silent(nodes)) = self.impediment { nodes } else { NodeSet::EMPTY }

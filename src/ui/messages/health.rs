@@ -38,6 +38,9 @@ pub fn clause(snapshot: &Snapshot<'_>, reason: Reason, f: &mut Formatter<'_>) ->
             f.write_str(meaning)?;
             end_of_pause(snapshot, f)
         }
+        Trouble::ChangePending if !status.rivals_of_staged().is_empty() => {
+            f.write_str("two configurations were applied at once, and block each other")
+        }
         Trouble::ChangePending if !status.lacking_staged().is_empty() => {
             write!(f, "a new configuration waits for {}", some_nodes(snapshot, status.lacking_staged()))
         }
@@ -149,6 +152,10 @@ pub fn advise(snapshot: &Snapshot<'_>, reason: Reason, emit: Emit<'_>) -> fmt::R
         Trouble::Mismatch => {
             agent.mismatches.iter().try_for_each(|it| emit(format_args!("{}", WithNames(snapshot, *it))))
         }
+        Trouble::ChangePending if !status.rivals_of_staged().is_empty() => emit(format_args!(
+            "{}. Apply the right one again, so that it gets a higher version",
+            fmt::from_fn(|f| clause(snapshot, reason, f))
+        )),
         Trouble::ChangePending if reason.counts(&agent.lasting) => emit(format_args!(
             "{}; see `config status` on each node. To replace the change, apply another file. To cancel the change, \
              apply the old contents",

@@ -16,13 +16,8 @@ pub(super) fn waits(snapshot: &Snapshot<'_>) -> bool {
 
 /// The members that have the staged configuration, and the nodes for which it waits.
 fn ready_and_missing(snapshot: &Snapshot<'_>) -> (NodeSet, NodeSet) {
-    let missing = missing(snapshot);
+    let missing = snapshot.status.lacking_staged();
     (snapshot.status.nodes_with(|node| node.member).without(missing), missing)
-}
-
-/// The nodes for which the staged configuration waits.
-pub fn missing(snapshot: &Snapshot<'_>) -> NodeSet {
-    snapshot.status.lacking_staged()
 }
 
 /// Writes the human-readable form.
@@ -48,6 +43,15 @@ pub fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     writeln!(out, "Configuration {staged} is ready on {}.", WithNames(snapshot, ready))?;
     if missing != NodeSet::EMPTY {
         writeln!(out, "It is still missing on {}.", WithNames(snapshot, missing))?;
+    }
+    if !status.rivals_of_staged().is_empty() {
+        writeln!(
+            Wrap::new(out, 0),
+            "Another configuration of version {} is ready on {}, and the two block each other. Apply the right one \
+             again, so that it gets a higher version.",
+            staged.version,
+            WithNames(snapshot, status.rivals_of_staged())
+        )?;
     }
     if let Some(impediment) = status.impediment {
         writeln!(Wrap::new(out, 0), "The change waits: {}", WithNames(snapshot, impediment))?;

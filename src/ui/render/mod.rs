@@ -20,7 +20,7 @@ mod status;
 mod summary;
 mod view;
 
-pub use configuration::{missing as missing_config, text as config_status};
+pub use configuration::text as config_status;
 pub use disks::reservation_type;
 pub use events::sentence;
 pub use gate::obstacle as mount_obstacle;

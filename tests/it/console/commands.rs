@@ -119,6 +119,25 @@ fn a_change_is_done_only_with_its_copy_on_the_quorum_disk() {
 }
 
 #[test]
+fn a_rival_configuration_is_not_taken_for_a_refusal() {
+    let staged = quorate::base::ConfigStamp { version: 2, digest: 7 };
+    for (theirs, is_rival) in [(quorate::base::ConfigStamp { digest: 8, ..staged }, true), (Default::default(), false)]
+    {
+        let mut status = active();
+        status.nodes.iter_mut().for_each(|node| node.staged = staged);
+        let peer = status.nodes.iter_mut().find(|node| node.member && node.id != status.node).unwrap();
+        peer.staged = theirs;
+        with(&status, &cluster(), |snapshot| {
+            let reply = crate::support::scene::reply::<Activation>("config status 2 00000007", snapshot);
+            assert_eq!(reply.text.contains("Another configuration of version 2"), is_rival, "{}", reply.text);
+            assert_eq!(reply.value.unwrap().lacking_ms_ago.is_none(), is_rival);
+            let verdict = quorate::ui::health::Verdict(snapshot).to_string();
+            assert_eq!(verdict.contains("applied at once"), is_rival, "{verdict}");
+        });
+    }
+}
+
+#[test]
 fn long_output_is_paged() {
     in_session(|session| {
         session.type_in(b"terminal length 5\r");
