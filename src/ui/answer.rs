@@ -100,9 +100,10 @@ pub fn answer(line: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::
         SocketQuery::ConfigStore => plain(out, |text| stored(snapshot, text)),
         SocketQuery::ConfigRunning => running_config(snapshot, out),
         // The agent's loop carries these out, and replies itself.
-        SocketQuery::ConfigEquals(_) | SocketQuery::ConfigPut(..) | SocketQuery::ConfigApply(_) => {
-            plain(out, |_| Ok(Failed))
-        }
+        SocketQuery::ConfigEquals(_)
+        | SocketQuery::ConfigPut(..)
+        | SocketQuery::ConfigExamine
+        | SocketQuery::ConfigApply(_) => plain(out, |_| Ok(Failed)),
         SocketQuery::Installed(_) | SocketQuery::SystemUp | SocketQuery::SystemDown => plain(out, |_| Ok(Failed)),
     }
 }

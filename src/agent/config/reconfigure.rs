@@ -112,11 +112,20 @@ impl Configs {
         if node.wanted_config() != Some(Settings::from_cluster(&cluster).stamp()) {
             change::removes_only(is_off, running, &cluster).map_err(because)?;
         }
-        self.examine(&cluster, node, running)
+        self.accept(&cluster, node, running)
     }
 
-    /// Checks a complete configuration and keeps it as the next one.
-    fn examine(&mut self, cluster: &Cluster, node: &Node, running: &Cluster) -> Result<Settings, Refusal> {
+    /// Checks the operator's complete blob as if a peer had offered it, and forgets it.
+    pub fn try_out(&mut self, node: &Node, running: &Cluster) -> Result<(), Refusal> {
+        let decoded = blob::decode(&self.incoming);
+        self.incoming.clear();
+        // The peers may offer it next.
+        self.operator_ms = 0;
+        Configs::examine(decoded.as_ref().map_err(because)?, node, running).map(drop)
+    }
+
+    /// Checks a complete configuration. Returns the settings for the core.
+    fn examine(cluster: &Cluster, node: &Node, running: &Cluster) -> Result<Settings, Refusal> {
         let settings = Settings::from_cluster(cluster);
         // The members have judged the way to a configuration that a view names.
         let is_agreed = node.wanted_config() == Some(settings.stamp());
@@ -131,6 +140,12 @@ impl Configs {
         if !node.may_stage(&settings) {
             return Err(because("another configuration is already being agreed on; try again when it is active"));
         }
+        Ok(settings)
+    }
+
+    /// Checks a complete configuration and keeps it as the next one.
+    fn accept(&mut self, cluster: &Cluster, node: &Node, running: &Cluster) -> Result<Settings, Refusal> {
+        let settings = Configs::examine(cluster, node, running)?;
         self.incoming.clear();
         self.refused = None;
         encode(cluster, &mut self.next.1)?;
@@ -161,7 +176,7 @@ impl Configs {
             let mut cluster = blob::decode(&self.incoming).map_err(because)?;
             secrets::encrypt(&mut cluster, key, expected);
             if Settings::from_cluster(&cluster).stamp() == expected {
-                return self.examine(&cluster, node, running);
+                return self.accept(&cluster, node, running);
             }
         }
         Err(because(

@@ -204,6 +204,7 @@ impl Desk<'_> {
             SocketQuery::ConfigEquals(fingerprint) if fingerprint == self.configs.running_fingerprint() => Ok(()),
             SocketQuery::ConfigEquals(_) => Err(because("another configuration is active")),
             SocketQuery::ConfigPut(offset, hex) => self.configs.put(now_ms, offset, hex),
+            SocketQuery::ConfigExamine => self.configs.try_out(node, cluster),
             SocketQuery::ConfigApply(_) if leaving == Leaving::Gone => Err(because("this node has left the cluster")),
             SocketQuery::ConfigApply(is_off) => {
                 self.configs.apply(node, cluster, is_off).map(|settings| self.orders.config = Some(settings))

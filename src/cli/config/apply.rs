@@ -130,7 +130,7 @@ impl Apply {
             print_text("The running cluster switches to this configuration, and no node restarts.");
             confirm()?;
         }
-        send(agent, &blob, &self.is_off.join(","))?;
+        send(agent, &blob, SocketQuery::ConfigApply(&self.is_off.join(",")))?;
         if counted != written
             && let Some(text) = &loaded.text
             && let Err((_, why)) = version::write_back(path, text, counted)
@@ -296,8 +296,16 @@ fn dry_run(running: &Cluster, next: &Cluster, approvals: &str) -> Result<Exit, F
     Ok(Exit::Ok)
 }
 
-/// Sends the compiled configuration in chunks, and has the agent stage it.
-fn send(agent: Client<'_>, blob: &[u8], is_off: &str) -> Result<(), Failure> {
+/// Has the agent examine a configuration, without staging it.
+pub(super) fn examine(socket: Option<&str>, path: &Path, loaded: &Loaded) -> Result<(), Failure> {
+    let agent = Client::new(socket).within(ANSWER_WITHIN);
+    let Some(version) = version::count(agent, path, loaded)? else { return Ok(()) };
+    let blob = file::encode(path, &Cluster { version, ..(*loaded.cluster).clone() })?;
+    send(agent, &blob, SocketQuery::ConfigExamine)
+}
+
+/// Sends the compiled configuration in chunks, and then the query that says what to do with it.
+fn send(agent: Client<'_>, blob: &[u8], last: SocketQuery<'_>) -> Result<(), Failure> {
     let request = |query: SocketQuery<'_>| match agent.query(query)? {
         Reply::<serde::de::IgnoredAny> { state: State::Done, .. } => Ok(()),
         Reply { text, .. } => Err((Exit::Config, format!("refused: {text}"))),
@@ -306,7 +314,7 @@ fn send(agent: Client<'_>, blob: &[u8], is_off: &str) -> Result<(), Failure> {
         let hex: String = chunk.iter().map(|byte| format!("{byte:02x}")).collect();
         request(SocketQuery::ConfigPut(number * CHUNK_BYTES, &hex))?;
     }
-    request(SocketQuery::ConfigApply(is_off))
+    request(last)
 }
 
 /// Warns of the harm that a removed machine can do until it learns of its removal, from a member or the quorum disk.

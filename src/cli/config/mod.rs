@@ -126,6 +126,12 @@ struct Check {
     /// the configuration in use, whose version must be lower
     #[argh(option)]
     after: Option<PathBuf>,
+    /// also ask this node's agent whether it would accept the change
+    #[argh(switch)]
+    running: bool,
+    /// the agent's socket, if several run (default: the only one)
+    #[argh(option)]
+    socket: Option<String>,
 }
 
 impl Check {
@@ -139,6 +145,9 @@ impl Check {
             if let Some(why) = version_stands(&before.cluster, &loaded.cluster, !lines.is_empty()) {
                 return Err((Exit::Config, format!("{}: {why}", path.display())));
             }
+        }
+        if self.running {
+            apply::examine(self.socket.as_deref(), path, &loaded)?;
         }
         let cluster = &loaded.cluster;
         let on_network = cluster.nodes.iter().flat_map(|node| &node.addresses).any(|address| !address.ip.is_loopback());

@@ -343,6 +343,11 @@ impl Planner<'_> {
                 ));
             }
         }
+        // A change that one member refuses would stay pending on the others.
+        plan.on_each(self.machines, "Let each member examine the change", Action::SendSource, &|machine| {
+            let examines = is_behind(machine) && node_of(self.cluster, machine).is_some();
+            examines.then(|| "cat | quorate config check /dev/stdin --running".into())
+        });
         let text = format!("Apply version {} to the running cluster", self.cluster.version);
         let is_off: String = self.options.is_off.iter().map(|node| format!(" --is-off {}", quote(node))).collect();
         // From a pipe the command takes the version as it is.

@@ -53,6 +53,8 @@ pub enum SocketQuery<'a> {
     ConfigEquals(u64),
     /// A piece of a new configuration: its offset, and its bytes as hex digits.
     ConfigPut(usize, &'a str),
+    /// The new configuration is complete: would this node accept it? Nothing is staged.
+    ConfigExamine,
     /// The new configuration is complete: stage it. These nodes are off, as `change::removes_only` takes them.
     ConfigApply(&'a str),
     /// This version is installed. `Waiting` if the agent is of another one.
@@ -108,6 +110,7 @@ impl<'a> SocketQuery<'a> {
             "data" => SocketQuery::DataDisks,
             "config running" => SocketQuery::ConfigRunning,
             "config store" => SocketQuery::ConfigStore,
+            "config examine" => SocketQuery::ConfigExamine,
             "leaving" => SocketQuery::Left,
             "hooks done" => SocketQuery::HooksDone,
             "system up" => SocketQuery::SystemUp,
@@ -167,7 +170,7 @@ impl<'a> SocketQuery<'a> {
         match self {
             SocketQuery::Console(Query::Do(_) | Query::May(_)) | SocketQuery::Verdict(_) => true,
             SocketQuery::Forced(_) | SocketQuery::ConfigPut(..) | SocketQuery::ConfigApply(_) => true,
-            SocketQuery::ConfigStore => true,
+            SocketQuery::ConfigStore | SocketQuery::ConfigExamine => true,
             // This query is a step of `config apply`, and the answer depends on the secret keys.
             SocketQuery::ConfigEquals(_) => true,
             SocketQuery::Installed(_) | SocketQuery::SystemUp | SocketQuery::SystemDown => true,
@@ -208,6 +211,7 @@ impl Display for SocketQuery<'_> {
             SocketQuery::ServiceState(name) => write!(f, "service-state {name}"),
             SocketQuery::ConfigRunning => f.write_str("config running"),
             SocketQuery::ConfigStore => f.write_str("config store"),
+            SocketQuery::ConfigExamine => f.write_str("config examine"),
             SocketQuery::Left => f.write_str("leaving"),
             SocketQuery::EventsSince(number) => write!(f, "events since {number}"),
             SocketQuery::IsActive(config) => write!(f, "config status {} {:08x}", config.version, config.digest),
@@ -259,12 +263,13 @@ mod tests {
         "logout",
     ];
     /// Modifying queries other than operator requests.
-    const CHANGE: [&str; 9] = [
+    const CHANGE: [&str; 10] = [
         "installed 1.0.0",
         "system up",
         "system down",
         "config apply",
         "config store",
+        "config examine",
         "config equals 7",
         "config put 0 00",
         "forced register /dev/sda",

@@ -205,6 +205,18 @@ fn a_cluster_that_setup_has_made_is_changed_through_setup() {
 }
 
 #[test]
+fn a_change_that_one_member_refuses_is_staged_nowhere() {
+    let Some(Running { machines, .. }) = &Running::new("one_member_refuses", "") else { return };
+    let service = r#"[[service]]\nname = "a"\nresource = [{ kind = "program", program = "/bin/true" }]"#;
+    machines.run("n1", &format!("printf '{service}\\n' >>/etc/template"));
+    machines.run("n2", "touch /etc/quorate/allowed; chmod 666 /etc/quorate/allowed");
+    machines.play(1, &["examine the change", "failed on n2", "refused: /etc/quorate/allowed"]);
+    for host in ["n1", "n2"] {
+        machines.run(host, "quorate config status && quorate config diff --running /etc/quorate/config");
+    }
+}
+
+#[test]
 fn a_second_run_continues() {
     let Some(machines) = Machines::new("a_second_run_continues") else { return };
     let plan =
