@@ -4,7 +4,7 @@
 use core::fmt::{self, Display, Formatter};
 
 use super::disk_changes::{find_disk, reboot_reason};
-use super::messages::{Age, Count, WithNames};
+use super::messages::{Age, Count, Disk, WithNames};
 use super::request::{NodeName, Request};
 use super::services::requests;
 use super::services::row::rows;
@@ -14,6 +14,7 @@ use crate::cluster::leaving::Stay;
 use crate::cluster::requests::{GiveUpRefused, RequestRefused};
 use crate::cluster::services::ServiceRefused;
 use crate::cluster::status::NodeStatus;
+use crate::disk::NodeFlags;
 
 /// Why this agent refuses the request; `None` if it carries it out.
 pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
@@ -205,6 +206,14 @@ fn fence_question(victim: WithNames<'_, NodeId>, f: &mut Formatter<'_>) -> fmt::
         )?,
     }
     f.write_str(" The other members cut it off from every data disk.")?;
+    let could_fence = |node: &NodeStatus| node.member && node.alive && node.flags.contains(NodeFlags::DATA_OK);
+    if snapshot.status.nodes_with(could_fence).without(NodeSet::of(id)).is_empty() {
+        f.write_str(" DANGER: none of them reaches all data disks")?;
+        if let Some(disk) = snapshot.status.active_disks().find(|disk| !disk.usable) {
+            write!(f, " ({} does not answer)", WithNames(snapshot, Disk(disk.index)))?;
+        }
+        f.write_str(", so the fence cannot succeed. The whole cluster is blocked until they do.")?;
+    }
     rows(snapshot)
         .filter(|row| row.owner() == Some(id))
         .try_for_each(|row| write!(f, "\nIt holds service {}.", row.name()))

@@ -66,7 +66,13 @@ fn a_question_before_a_fence_names_the_victim_and_its_state() {
     with(&status, &cluster(), |snapshot| {
         assert!(ask("may fence 3", snapshot).1.starts_with("Fence my-vm3 (node 3)? It is online and will be reset"));
         assert!(ask("may fence 4", snapshot).1.starts_with("Fence my-vm4 (node 4)? It has been silent for 160 ms"));
+        assert!(!ask("may fence 3", snapshot).1.contains("DANGER"));
     });
+    for index in [0, 1, 4] {
+        status.nodes[index].flags -= quorate::disk::NodeFlags::DATA_OK;
+    }
+    let question = with(&status, &cluster(), |snapshot| ask("may fence 3", snapshot).1);
+    assert!(question.contains("DANGER"), "{question}");
 }
 
 /// In the sample, node 4 was fenced from 10,000 to 10,733 ms, and node 3 left at 30,000 ms.
