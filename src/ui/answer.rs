@@ -103,6 +103,7 @@ pub fn answer(line: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::
         SocketQuery::ConfigEquals(_)
         | SocketQuery::ConfigPut(..)
         | SocketQuery::ConfigExamine
+        | SocketQuery::ConfigLoss
         | SocketQuery::ConfigApply(_) => plain(out, |_| Ok(Failed)),
         SocketQuery::Installed(_) | SocketQuery::SystemUp | SocketQuery::SystemDown => plain(out, |_| Ok(Failed)),
     }

@@ -19,7 +19,7 @@ pub(crate) mod refusal;
 pub mod render;
 pub(crate) mod reply;
 pub mod request;
-pub(crate) mod services;
+pub mod services;
 pub mod snapshot;
 pub(crate) mod topic;
 pub mod usage;

@@ -9,6 +9,7 @@ use crate::base::limits::BLOB_BYTES_MAX;
 use crate::base::{ConfigStamp, Key, NodeId};
 use crate::cluster::{Node, Settings};
 use crate::config::{Cluster, blob, change, secrets};
+use crate::ui::services::losses::NamedLoss;
 use crate::wire::message::CONFIG_CHUNK_BYTES;
 use crate::wire::{Keys, Message};
 
@@ -118,10 +119,25 @@ impl Configs {
     /// Checks the operator's complete blob as if a peer had offered it, and forgets it.
     pub fn try_out(&mut self, node: &Node, running: &Cluster) -> Result<(), Refusal> {
         let decoded = blob::decode(&self.incoming);
-        self.incoming.clear();
-        // The peers may offer it next.
-        self.operator_ms = 0;
+        self.forget_upload();
         Configs::examine(decoded.as_ref().map_err(because)?, node, running).map(drop)
+    }
+
+    /// Ends an upload that is not applied. The peers may offer that configuration next.
+    pub fn forget_upload(&mut self) {
+        self.incoming.clear();
+        self.operator_ms = 0;
+    }
+
+    /// Rule S8: refuses the operator's complete blob if it would leave a running service down. Only the node that is
+    /// given a change asks this. A peer's refusal would come too late, since an operator may have forced the change.
+    pub fn check_services(&self, node: &Node, running: &Cluster) -> Result<(), Refusal> {
+        let Some(overview) = node.service_overview() else { return Ok(()) };
+        let next = blob::decode(&self.incoming).map_err(because)?;
+        match overview.first_loss(&Settings::from_cluster(&next).services) {
+            Some(loss) => Err(because(NamedLoss(loss, [&next, running]))),
+            None => Ok(()),
+        }
     }
 
     /// Checks a complete configuration. Returns the settings for the core.

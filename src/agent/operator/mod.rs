@@ -205,6 +205,11 @@ impl Desk<'_> {
             SocketQuery::ConfigEquals(_) => Err(because("another configuration is active")),
             SocketQuery::ConfigPut(offset, hex) => self.configs.put(now_ms, offset, hex),
             SocketQuery::ConfigExamine => self.configs.try_out(node, cluster),
+            SocketQuery::ConfigLoss => {
+                let checked = self.configs.check_services(node, cluster);
+                self.configs.forget_upload();
+                checked
+            }
             SocketQuery::ConfigApply(_) if leaving == Leaving::Gone => Err(because("this node has left the cluster")),
             SocketQuery::ConfigApply(is_off) => {
                 self.configs.apply(node, cluster, is_off).map(|settings| self.orders.config = Some(settings))

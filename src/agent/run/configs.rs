@@ -80,6 +80,7 @@ impl Agent {
         let Some((command, read)) = config_file.collect() else { return };
         let settings = read.and_then(|blob| {
             configs.put_whole(blob);
+            configs.check_services(node, cluster)?;
             configs.apply(node, cluster, command.is_off.as_str())
         });
         match settings {

@@ -8,7 +8,7 @@ use argh::{ArgsInfo, FromArgs};
 use super::difference::Changes;
 use super::file::Loaded;
 use super::load::{load_and_warn, warn_of_mistakes};
-use super::preview::{affected, losses, preview};
+use super::preview::{affected, missing_resources, preview};
 use super::services::approvals;
 use super::{disks, file, running, trial, version};
 use crate::api::reply::Activation;
@@ -96,7 +96,8 @@ impl Apply {
                 let present = if running.services.is_empty() { Services::default() } else { agent.report()? };
                 preview(&running, cluster, &present).iter().for_each(print_text);
                 if !running.services.is_empty() {
-                    self.refuse_losses(&losses(&running, cluster, &present, &agent.report()?))?;
+                    self.refuse_losses(&missing_resources(&running, cluster, &present, &agent.report()?))?;
+                    self.refuse_losses(lost_service(agent, &blob)?.as_slice())?;
                 }
                 self.refuse_losses(trial::lost_quorum(agent, &running, cluster)?.as_slice())?;
                 // A node that waits for a later configuration may have to skip some.
@@ -129,6 +130,8 @@ impl Apply {
         if !self.yes {
             print_text("The running cluster switches to this configuration, and no node restarts.");
             confirm()?;
+            // The question may have waited for a long time.
+            self.refuse_losses(lost_service(agent, &blob)?.as_slice())?;
         }
         send(agent, &blob, SocketQuery::ConfigApply(&self.is_off.join(",")))?;
         if counted != written
@@ -304,17 +307,32 @@ pub(super) fn examine(socket: Option<&str>, path: &Path, loaded: &Loaded) -> Res
     send(agent, &blob, SocketQuery::ConfigExamine)
 }
 
-/// Sends the compiled configuration in chunks, and then the query that says what to do with it.
+/// The agent's sentence for a running service that the compiled configuration would leave down.
+fn lost_service(agent: Client<'_>, blob: &[u8]) -> Result<Option<String>, Failure> {
+    upload(agent, blob)?;
+    let Reply::<serde::de::IgnoredAny> { state, text, .. } = agent.query(SocketQuery::ConfigLoss)?;
+    Ok((state != State::Done).then(|| format!("{}.", text.trim_end())))
+}
+
+/// Sends the compiled configuration, and then the query that says what to do with it.
 fn send(agent: Client<'_>, blob: &[u8], last: SocketQuery<'_>) -> Result<(), Failure> {
-    let request = |query: SocketQuery<'_>| match agent.query(query)? {
+    upload(agent, blob)?;
+    request(agent, last)
+}
+
+fn request(agent: Client<'_>, query: SocketQuery<'_>) -> Result<(), Failure> {
+    match agent.query(query)? {
         Reply::<serde::de::IgnoredAny> { state: State::Done, .. } => Ok(()),
         Reply { text, .. } => Err((Exit::Config, format!("refused: {text}"))),
-    };
+    }
+}
+
+fn upload(agent: Client<'_>, blob: &[u8]) -> Result<(), Failure> {
     for (number, chunk) in blob.chunks(CHUNK_BYTES).enumerate() {
         let hex: String = chunk.iter().map(|byte| format!("{byte:02x}")).collect();
-        request(SocketQuery::ConfigPut(number * CHUNK_BYTES, &hex))?;
+        request(agent, SocketQuery::ConfigPut(number * CHUNK_BYTES, &hex))?;
     }
-    request(last)
+    Ok(())
 }
 
 /// Warns of the harm that a removed machine can do until it learns of its removal, from a member or the quorum disk.

@@ -43,7 +43,7 @@ pub use file::{FileError, Loaded, load};
 pub(super) use file::{new_key, write};
 pub use import::{Given, Imported, import};
 pub(super) use load::load_and_warn;
-pub use preview::{losses, preview};
+pub use preview::{missing_resources, preview};
 pub use services::warnings;
 pub use warnings::unfit_for_image;
 

@@ -72,79 +72,24 @@ fn effect(old: &Service, new: &Service, index: usize, next: &Cluster, present: &
     (!effects.is_empty()).then(|| format!("{when}will be {}{others}", effects.join(", and ")))
 }
 
-/// Rule S8: a sentence for each running service that the change would stop, and that is known not to start again.
-pub fn losses(running: &Cluster, next: &Cluster, present: &Services, nodes: &Nodes) -> Vec<String> {
-    let loss = |new: Service| {
+/// A sentence for each running service that the change would restart with a resource that this machine lacks. The agent
+/// knows all other reasons for which a service could not start again.
+pub fn missing_resources(running: &Cluster, next: &Cluster, present: &Services, nodes: &Nodes) -> Vec<String> {
+    let sentence = |new: Service| {
         let (old, owner) = (running.services.get(new.id())?, owner_of(&new, present)?);
-        let why =
-            obstacle(&old, &new, present, nodes).or_else(|| frozen_in_its_way(&old, &new, running, next, present))?;
-        Some(format!("Service {} would be stopped on {owner}, and could not start again: {why}.", new.name))
+        let here = nodes.machines().find(|node| node.local)?;
+        if !new.nodes.is_empty() && new.nodes.iter().all(|id| id.get() != here.id) {
+            return None;
+        }
+        let path = gained(&old, &new).find_map(|kind| missing_here(&kind, &new))?;
+        let (name, node) = (&new.name, &here.name);
+        Some(format!("Service {name} would be stopped on {owner}, and could not start again: {node} has no {path}."))
     };
-    next.services.iter().filter_map(loss).collect()
-}
-
-fn obstacle(old: &Service, new: &Service, present: &Services, nodes: &Nodes) -> Option<String> {
-    let state = present.named(&new.name)?;
-    let listed =
-        || nodes.machines().filter(|node| new.nodes.is_empty() || new.nodes.iter().any(|id| id.get() == node.id));
-    let changed = old.resources_digest() != new.resources_digest();
-    if !changed && listed().any(|node| state.owner.as_ref() == Some(&node.name)) {
-        return None;
-    }
-    // Rule V7: only that node may start the service, and this change keeps it from doing so.
-    let may_run_on = |id: u8| listed().any(|node| node.id == id) && !present.drained.contains(&id);
-    if let Some(node) = nodes.machines().find(|node| state.tainted.contains(&node.id) && !may_run_on(node.id)) {
-        return Some(format!("a disk has failed on {} lately, so no other node may start it yet", node.name));
-    }
-    let may_overlap = gains_a_writer(old, new);
-    if let Some(other) = present.outdated.iter().find(|other| may_overlap && other.name != *new.name) {
-        return Some(format!("{}, as it was configured before, has not stopped on {}", other.name, other.node));
-    }
-    if let Some(node) =
-        nodes.machines().find(|node| state.strays.contains(&node.id) && state.owner.as_ref() != Some(&node.name))
-    {
-        return Some(format!("{} has a stray copy of it", node.name));
-    }
-    let missing = gained(old, new).find_map(|kind| missing_here(&kind, new));
-    if let Some((node, path)) = listed().find(|node| node.local).zip(missing) {
-        return Some(format!("{} has no {path}", node.name));
-    }
-    // A change of the resources may be the remedy for what bars a node now.
-    let reported = |id| state.obstacles.iter().find(|it| !changed && it.nodes.contains(&id));
-    let reasons = listed().map(|node| match node.member {
-        false => Some(format!("{} is not a member", node.name)),
-        true if present.drained.contains(&node.id) => Some(format!("{} is drained", node.name)),
-        true => reported(node.id).map(|obstacle| format!("{}: {}", node.name, obstacle.text)),
-    });
-    let reasons: Vec<String> = reasons.collect::<Option<_>>()?;
-    Some(if reasons.is_empty() { "none of its nodes is a member".into() } else { reasons.join("; ") })
-}
-
-/// Rule S8: a frozen service keeps its old definition, and no service gets a disk or a daemon meanwhile.
-fn frozen_in_its_way(
-    old: &Service,
-    new: &Service,
-    running: &Cluster,
-    next: &Cluster,
-    present: &Services,
-) -> Option<String> {
-    let is_frozen = |service: &Service| present.named(&service.name).is_some_and(|it| it.frozen && it.owner.is_some());
-    if is_frozen(new) || !gains_a_writer(old, new) {
-        return None;
-    }
-    let changes =
-        |it: &Service| next.services.get(it.id()).is_some_and(|new| new.resources_digest() != it.resources_digest());
-    let other = running.services.iter().find(|other| is_frozen(other) && changes(other))?;
-    Some(format!("{} changes too, and is frozen", other.name))
+    next.services.iter().filter_map(sentence).collect()
 }
 
 fn gained<'a>(old: &'a Service, new: &'a Service) -> impl Iterator<Item = Kind> + 'a {
     new.kinds().filter(|kind| old.kinds().all(|old| old != *kind))
-}
-
-/// A disk or a daemon has many names, so a new one may be that of another service.
-fn gains_a_writer(old: &Service, new: &Service) -> bool {
-    gained(old, new).any(|kind| !kind.is_endpoint() && !matches!(kind, Kind::Requires(_)))
 }
 
 /// The script, unit or mount that a resource needs, if this machine lacks it, and no mount of the service has it.

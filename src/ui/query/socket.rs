@@ -55,6 +55,8 @@ pub enum SocketQuery<'a> {
     ConfigPut(usize, &'a str),
     /// The new configuration is complete: would this node accept it? Nothing is staged.
     ConfigExamine,
+    /// The new configuration is complete: `Failed` if it would leave a running service down. Nothing is staged.
+    ConfigLoss,
     /// The new configuration is complete: stage it. These nodes are off, as `change::removes_only` takes them.
     ConfigApply(&'a str),
     /// This version is installed. `Waiting` if the agent is of another one.
@@ -111,6 +113,7 @@ impl<'a> SocketQuery<'a> {
             "config running" => SocketQuery::ConfigRunning,
             "config store" => SocketQuery::ConfigStore,
             "config examine" => SocketQuery::ConfigExamine,
+            "config loss" => SocketQuery::ConfigLoss,
             "leaving" => SocketQuery::Left,
             "hooks done" => SocketQuery::HooksDone,
             "system up" => SocketQuery::SystemUp,
@@ -170,7 +173,7 @@ impl<'a> SocketQuery<'a> {
         match self {
             SocketQuery::Console(Query::Do(_) | Query::May(_)) | SocketQuery::Verdict(_) => true,
             SocketQuery::Forced(_) | SocketQuery::ConfigPut(..) | SocketQuery::ConfigApply(_) => true,
-            SocketQuery::ConfigStore | SocketQuery::ConfigExamine => true,
+            SocketQuery::ConfigStore | SocketQuery::ConfigExamine | SocketQuery::ConfigLoss => true,
             // This query is a step of `config apply`, and the answer depends on the secret keys.
             SocketQuery::ConfigEquals(_) => true,
             SocketQuery::Installed(_) | SocketQuery::SystemUp | SocketQuery::SystemDown => true,
@@ -212,6 +215,7 @@ impl Display for SocketQuery<'_> {
             SocketQuery::ConfigRunning => f.write_str("config running"),
             SocketQuery::ConfigStore => f.write_str("config store"),
             SocketQuery::ConfigExamine => f.write_str("config examine"),
+            SocketQuery::ConfigLoss => f.write_str("config loss"),
             SocketQuery::Left => f.write_str("leaving"),
             SocketQuery::EventsSince(number) => write!(f, "events since {number}"),
             SocketQuery::IsActive(config) => write!(f, "config status {} {:08x}", config.version, config.digest),
@@ -263,13 +267,14 @@ mod tests {
         "logout",
     ];
     /// Modifying queries other than operator requests.
-    const CHANGE: [&str; 10] = [
+    const CHANGE: [&str; 11] = [
         "installed 1.0.0",
         "system up",
         "system down",
         "config apply",
         "config store",
         "config examine",
+        "config loss",
         "config equals 7",
         "config put 0 00",
         "forced register /dev/sda",

@@ -7,7 +7,7 @@ use quorate::api::Reply;
 use quorate::api::State::{self as Progress, Done, Failed, Waiting};
 use quorate::api::{Exit, socket};
 use quorate::base::directives::{Amendment, ServiceRequest, Verb};
-use quorate::base::service::{Failure, Fault, Obstacle, OnStuck, Operation, Plan, ServiceReport, State};
+use quorate::base::service::{Failure, Fault, Finding, Obstacle, OnStuck, Operation, Plan, ServiceReport, State};
 use quorate::base::trace::Ring;
 use quorate::base::{NodeSet, ServiceId, View};
 use quorate::cluster::event::SelfFence;
@@ -22,6 +22,7 @@ use quorate::ui::level::kind_of;
 use quorate::ui::messages::WithNames;
 use quorate::ui::query::Query;
 use quorate::ui::request::ServiceName;
+use quorate::ui::services::losses::NamedLoss;
 use quorate::ui::{AgentEvent, AgentInfo, ServiceInfo, Snapshot, answer};
 use quorate::wire::ServicesReport;
 
@@ -460,5 +461,56 @@ fn wait_does_not_fail_between_two_attempts_at_a_start() {
         world.unable(id, REFUSED).and(|w| (w.report(id).give_ups, w.report(id).failure) = (1, Some(REFUSED)));
     }
     let state = |line| world.with_snapshot(|snapshot| scene::reply::<()>(line, snapshot)).state;
-    assert_eq!([state("settled web"), state("runs web")], [quorate::api::State::Failed, quorate::api::State::Waiting]);
+    assert_eq!([state("settled web"), state("runs web")], [Failed, Waiting]);
+}
+
+#[test]
+fn a_change_that_would_leave_a_running_service_down_is_named() {
+    type Change = fn(&mut ServiceSpec);
+    let moves: Change = |spec| spec.nodes = [node(2)].into_iter().collect();
+    let new_daemon: Change = |spec| {
+        spec.resources[1].digest ^= 1;
+        spec.resources_digest ^= 1;
+    };
+    let new_options: Change = |spec| spec.resources_digest ^= 1;
+    let moves_with_new_mount: Change = |spec| {
+        spec.nodes = [node(2)].into_iter().collect();
+        spec.resources[0].digest ^= 1;
+        spec.resources_digest ^= 1;
+    };
+    let outdated: Edit =
+        |w| w.and(|w| w.reports[1].as_mut().unwrap().outdated = Some((ServiceId::of("old"), State::Stuck)));
+    let stray: Edit = |w| {
+        w.report(2).finding = Some(Finding { resource: 1, exclusive: false, confirmed: true, in_order: false });
+        w.is(2, State::Found)
+    };
+    let table: [(Change, Edit, &str); 14] = [
+        (moves, |w| w, ""),
+        (new_daemon, |w| w, ""),
+        (new_options, outdated, ""),
+        (|_| (), stray, ""),
+        (new_daemon, |w| w.and(|w| w.report(1).tainted = true), ""),
+        (moves, |w| w.is(1, State::Stopped).unable(2, MISSING), ""),
+        (new_daemon, outdated, "a service of an earlier configuration has not stopped on my-vm2"),
+        (moves_with_new_mount, |w| w.unable(2, REFUSED), ""),
+        (moves_with_new_mount, |w| w.unable(2, MISSING), "my-vm2 cannot run it; see `services`"),
+        (new_daemon, stray, "my-vm2 has a stray copy of it"),
+        (moves, |w| w.and(|w| w.view().members.remove(node(2))), "my-vm2 is not a member"),
+        (moves, |w| w.agreed(Verb::Drain, Some(2)), "my-vm2 is drained"),
+        (moves, |w| w.unable(2, MISSING), "my-vm2 cannot run it; see `services`"),
+        (
+            moves,
+            |w| w.and(|w| w.report(1).tainted = true),
+            "a disk has failed on my-vm1 lately, so no other node may start it yet",
+        ),
+    ];
+    for (row, (change, edit, want)) in table.into_iter().enumerate() {
+        let named = edit(&mut World::new()).with_snapshot(|snapshot| {
+            let overview = snapshot.agent.services.overview.unwrap();
+            let mut next = overview.specs.to_vec();
+            change(&mut next[0]);
+            overview.first_loss(&next).map(|loss| NamedLoss(loss, [snapshot.agent.cluster; 2]).to_string())
+        });
+        assert_eq!(named.unwrap_or_default().split_once("again: ").unwrap_or_default().1, want, "row {row}");
+    }
 }

@@ -2,7 +2,7 @@
 //! in `tables/config.txt`.
 
 use quorate::base::limits::{ALL_RESOURCES_MAX, BLOB_BYTES_MAX, NODES_MAX, SERVICES_MAX};
-use quorate::cli::config::{differences, losses, preview, warnings};
+use quorate::cli::config::{differences, missing_resources, preview, warnings};
 use quorate::config::schema::text;
 use quorate::config::{Cluster, blob, show};
 
@@ -237,36 +237,21 @@ fn the_preview_names_every_start_stop_and_move() {
 }
 
 #[test]
-fn a_change_that_is_known_to_lose_a_running_service_is_named() {
+fn a_resource_that_this_machine_lacks_is_named() {
     namespace_with_systemctl(|| {
-        let nodes = r#"{"nodes":[{"id":1,"name":"my-vm1","state":"online","member":true,"local":true},
-            {"id":2,"name":"my-vm2","state":"online","member":true},{"id":3,"name":"my-vm3","state":"offline"}]}"#;
-        let resource = |keys: &str| format!("resource = [{{ {keys} }}, {{ kind = 'port', port = 1 }}]");
-        let (installed, moved) = (resource("kind = 'program', program = '/bin/sh'"), |to| {
-            format!("nodes = ['{to}']\nresource = [{{ kind = 'port', port = 1 }}]")
-        });
-        let outdated = r#","outdated":[{"name":"old","node":"my-vm2"}]"#;
-        for (keys, of_service, of_all, want) in [
-            (installed.clone(), "", "", ""),
-            (resource("kind = 'unit', unit = 'known.service'"), "", "", ""),
-            (resource("kind = 'requires', directory = '/proc'"), "", "", ""),
-            (resource("kind = 'port', port = 2"), "", outdated, ""),
-            (moved("my-vm2"), "", "", ""),
-            (resource("kind = 'program', program = '/bin/typo'"), "", "", "my-vm1 has no /bin/typo."),
-            (resource("kind = 'unit', unit = 'typo.service'"), "", "", "my-vm1 has no typo.service."),
-            (resource("kind = 'requires', directory = '/typo'"), "", "", "my-vm1 has no file system on /typo."),
-            (installed.clone(), "", outdated, "old, as it was configured before, has not stopped on my-vm2."),
-            (installed.clone(), r#","strays":[2]"#, "", "my-vm2 has a stray copy of it."),
-            (moved("my-vm3"), "", "", "my-vm3 is not a member."),
-            (moved("my-vm2"), "", r#","drained":[2]"#, "my-vm2 is drained."),
-            (moved("my-vm2"), r#","obstacles":[{"nodes":[2],"text":"no link"}]"#, "", "my-vm2: no link."),
+        let nodes = r#"{"nodes":[{"id":1,"name":"my-vm1","state":"online","member":true,"local":true}]}"#;
+        let present = r#"{"services":[{"name":"a","owner":"my-vm1","enabled":true,"frozen":false}]}"#;
+        for (keys, want) in [
+            ("kind = 'program', program = '/bin/sh'", ""),
+            ("kind = 'unit', unit = 'known.service'", ""),
+            ("kind = 'requires', directory = '/proc'", ""),
+            ("kind = 'program', program = '/bin/typo'", "my-vm1 has no /bin/typo."),
+            ("kind = 'unit', unit = 'typo.service'", "my-vm1 has no typo.service."),
+            ("kind = 'requires', directory = '/typo'", "my-vm1 has no file system on /typo."),
         ] {
-            let present = format!(
-                r#"{{"services":[{{"name":"a","owner":"my-vm1","enabled":true,"frozen":false{of_service}}}]{of_all}}}"#
-            );
-            let (running, next) = (cluster(&service("a", 1, "")), cluster(&format!("[[service]]\nname = 'a'\n{keys}")));
-            let (present, nodes) = (serde_json::from_str(&present).unwrap(), serde_json::from_str(nodes).unwrap());
-            let named = losses(&running, &next, &present, &nodes).concat();
+            let next = format!("[[service]]\nname = 'a'\nresource = [{{ {keys} }}, {{ kind = 'port', port = 1 }}]");
+            let (present, nodes) = (serde_json::from_str(present).unwrap(), serde_json::from_str(nodes).unwrap());
+            let named = missing_resources(&cluster(&service("a", 1, "")), &cluster(&next), &present, &nodes).concat();
             assert_eq!(named.split_once("again: ").unwrap_or_default().1, want, "{keys}");
         }
     });

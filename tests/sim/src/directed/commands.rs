@@ -4,6 +4,7 @@ use quorate::base::directives::Verb;
 use quorate::base::service::Obstacle;
 use quorate::base::service::Operation::{Probe, Start, Stop};
 use quorate::cluster::leaving::Manner;
+use quorate::cluster::services::NoPlace;
 use quorate::cluster::services::spec::ServiceSpec;
 use quorate::cluster::status::progress::Progress;
 use quorate::config::TIMING;
@@ -376,4 +377,31 @@ pub(super) fn s4_last_node_without_a_network_is_replaced() {
         assert!(world.run_until(120 * S, |world| world.gate_open(others[0])), "shared LUN: {shares_lun}");
         holds(&world);
     }
+}
+
+/// S8: the changes that the agent refuses are those that would leave a service down.
+pub(super) fn s8_change_without_a_place_is_foreseen() {
+    let next = [crate::world::service_spec(WEB, 16..20), crate::world::service_spec(DB, 24..28)];
+    for is_frozen in [false, true] {
+        let mut world = running(&[web(&[2, 3]), db(&[3, 2])]);
+        wait(&mut world, 5 * S);
+        if is_frozen {
+            carry_out(
+                &mut world,
+                quorate::base::directives::ServiceRequest { service: DB, ..request(Verb::Freeze, 0) },
+            );
+        }
+        wait(&mut world, 3 * S);
+        assert_eq!(world.first_loss(node(1), &next).map(|loss| loss.why), is_frozen.then_some(NoPlace::Frozen(DB)));
+        reconfigure(&mut world, |settings| settings.services.clone_from_slice(&next));
+        wait(&mut world, 30 * S);
+        assert_eq!(world.answering(16 + ADDRESS).is_empty(), is_frozen);
+    }
+    let mut world = running(&[web(&[2, 3]), db(&[3, 2])]);
+    wait(&mut world, 5 * S);
+    let apart = ServiceSpec { apart_from: quorate::base::ServiceSet::of(1), ..web(&[3]) };
+    let why = world.first_loss(node(1), &[apart, db(&[3, 2])]).map(|loss| loss.why);
+    assert_eq!(why, Some(NoPlace::Unable(node(3), Obstacle::Apart(DB))));
+    let apart = ServiceSpec { apart_from: quorate::base::ServiceSet::of(1), ..web(&[1]) };
+    assert!(world.first_loss(node(1), &[apart, db(&[1])]).is_some(), "both move to one node");
 }

@@ -490,6 +490,7 @@ macro_rules! each_directed_scenario {
             truth_failure_outlives_its_node,
             b8_votes_of_the_qdisk_change_only_on_the_qdisk,
             s4_last_node_without_a_network_is_replaced,
+            s8_change_without_a_place_is_foreseen,
         }
     };
 }

@@ -135,6 +135,11 @@ impl World {
         None
     }
 
+    /// The service for which the agent of this node would refuse a change to these services.
+    pub fn first_loss(&self, by: NodeId, next: &[ServiceSpec]) -> Option<quorate::cluster::services::Loss> {
+        self.machines[by.index()].node.as_ref()?.service_overview()?.first_loss(next)
+    }
+
     /// The answer of a command that waits on node `by`, once a view has carried its request out.
     pub fn answer_to(&self, by: NodeId, request: ServiceRequest) -> Option<Progress> {
         let (core, status) = (self.machines[by.index()].node.as_ref()?, self.status_of(by)?);
