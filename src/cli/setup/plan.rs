@@ -82,6 +82,8 @@ pub fn decide(options: &SetupCommand, machines: &[Survey], origin: &Origin, ask:
     // Trouble with a disk must not prevent a change to a running cluster.
     if machines.iter().any(|machine| !machine.has("member") || lacks_fstab_line(&goal.choices, machine)) {
         storage.plan(plan);
+    } else {
+        storage.warn_of_sizes(plan);
     }
     match cluster {
         // An invalid configuration is then only a consequence.

@@ -105,6 +105,13 @@ impl Storage<'_> {
         }
     }
 
+    /// Warns of a disk that has grown without all nodes noticing. `plan` refuses such a disk.
+    pub fn warn_of_sizes(&self, plan: &mut Plan) {
+        for device in self.choices.data.iter().chain(&self.choices.qdisk) {
+            self.check_size(lun_of(device).0).unwrap_or_else(|why| plan.warn(why));
+        }
+    }
+
     /// The label of the GFS2, which is also its lock table.
     pub fn gfs2_label(&self) -> String {
         let name = &self.choices.name;
@@ -171,14 +178,40 @@ impl Storage<'_> {
                  disk, follow /usr/share/doc/quorate/guide/multipath.md."
             ));
         }
+        self.check_size(unit)?;
         let differs = |machine: &Survey| [unit, device].iter().any(|name| machine.volume(name) != own.volume(name));
         if let Some(names) = names(self.machines, &differs) {
             return Err(format!(
-                "{title} has another size or other contents on {names}, so these are copies and not one shared disk. \
-                 Attach the same disk to all machines, without a cache in the host."
+                "{title} has other contents on {names}, so these are copies and not one shared disk. Attach \
+                 the same disk to all machines, without a cache in the host."
             ));
         }
         if self.is_new { self.check_unused(unit) } else { Ok(()) }
+    }
+
+    /// Checks that the disk has one size on all machines, and on all their paths.
+    fn check_size(&self, unit: &str) -> Result<(), String> {
+        let mut sizes = Vec::new();
+        for machine in self.machines {
+            sizes.extend(machine.matches(unit).into_iter().filter_map(|it| Some((machine, it, machine.bytes(it)?))));
+        }
+        let Some(&(seer, seen, most_bytes)) = sizes.iter().max_by_key(|(.., bytes)| *bytes) else { return Ok(()) };
+        sizes.retain(|(.., bytes)| *bytes < most_bytes);
+        if sizes.is_empty() {
+            return Ok(());
+        }
+        let rescan = |(machine, disk, _): &(&Survey, &str, u64)| match disk.starts_with("nvme") {
+            true => format!("`nvme ns-rescan` on the controllers of {disk} on {}", machine.name()),
+            false => format!("`echo 1 >/sys/block/{disk}/device/rescan` on {}", machine.name()),
+        };
+        let has_map = sizes.iter().any(|(machine, ..)| machine.has_map(unit));
+        Err(format!(
+            "The disk {unit} has {most_bytes} bytes as /dev/{seen} of {}, and fewer elsewhere. If it has grown, run \
+             {}{}. If the sizes still differ, these are different disks.",
+            seer.name(),
+            sizes.iter().map(rescan).collect::<Vec<_>>().join(", "),
+            if has_map { ", and then `multipathd resize map MAP`" } else { "" }
+        ))
     }
 
     fn check_unused(&self, unit: &str) -> Result<(), String> {

@@ -158,6 +158,11 @@ impl Survey {
         Some(Volume { bytes: bytes.parse().ok()?, kind, label })
     }
 
+    /// The size of the disk that the kernel knows by this name.
+    pub(super) fn bytes(&self, disk: &str) -> Option<u64> {
+        fields::<2>(self.about("volume", disk))[0].parse().ok()
+    }
+
     /// Whether this address is in one of the machine's networks.
     pub(super) fn is_neighbour_of(&self, ip: IpAddr) -> bool {
         self.addresses().iter().any(|own| network(ip, own.prefix) == network(own.ip, own.prefix))

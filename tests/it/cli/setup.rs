@@ -453,7 +453,7 @@ fn a_failed_read_is_no_evidence_of_an_unused_disk() {
     for (program, arguments, complaint) in [
         ("quorate", "*keys*", "`quorate pr keys /dev/sdb` fails there"),
         ("lsblk", "*", "`lsblk /dev/sdb` fails there"),
-        ("dd", "*skip=166723584*", "/dev/sdb of n1 has another size or other contents on n3"),
+        ("dd", "*skip=166723584*", "/dev/sdb of n1 has other contents on n3"),
         ("find", "*", "Cannot list /usr/share on n3"),
     ] {
         let real = machines.run("n1", &format!("readlink -f $(command -v {program})"));
