@@ -155,9 +155,8 @@ impl Hosts {
         });
     }
 
-    /// The output of a script on each machine that answers. The others get only a warning, since the agent guards its
-    /// units and reports a hook that fails in any case.
-    fn inspect(&self, subject: &str, script: &str, plan: &mut Plan) -> Vec<(&Survey, String)> {
+    /// The output of a script on each machine that answers. The others get only a warning, since no step depends on it.
+    pub fn inspect(&self, subject: &str, script: &str, plan: &mut Plan) -> Vec<(&Survey, String)> {
         let mut answers = Vec::new();
         for (machine, answer) in self.surveys.iter().zip(tasks::all(self.links.iter().map(|it| it.run(script, 30)))) {
             match answer {

@@ -10,6 +10,7 @@ mod hosts;
 mod numbering;
 mod options;
 mod outages;
+mod owners;
 mod plan;
 mod ports;
 mod probe;
@@ -91,6 +92,7 @@ impl SetupCommand {
             if let Some(cluster) = &goal.cluster {
                 hosts.check_units(cluster, &mut plan);
                 hosts.check_hooks(cluster, &mut plan);
+                owners::check(&hosts, cluster, &mut plan);
             }
             probe::ports(&hosts, goal, &mut plan);
         }

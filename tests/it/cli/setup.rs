@@ -258,6 +258,22 @@ fn a_node_that_may_be_starting_is_not_disturbed() {
 }
 
 #[test]
+fn the_owners_of_a_services_files_have_the_same_ids_on_all_nodes() {
+    let Some(machines) = Machines::new("the_owners_of_a_services_files") else { return };
+    machines.expect(&format!("{SETUP} --yes"), 0, &[]);
+    for (host, uid, group) in [("n1", 321, "www"), ("n2", 120, "www"), ("n3", 120, "other")] {
+        machines.run(host, &format!("echo www:x:{uid}:130::/:/bin/sh >/etc/passwd; echo {group}:x:130: >/etc/group"));
+    }
+    // Setup would take a tmpfs for files that the mount will hide, unless it is told to ignore the file system.
+    let login = "mount -t tmpfs none /srv; mkdir /srv/web; mount -t tmpfs none /srv/web
+        mkdir /srv/web/data /srv/web/nameless; chown 120:130 /srv/web/data; chown 777:777 /srv/web/nameless";
+    fs::write(machines.0.0.join("n2/login"), login).unwrap();
+    let warnings = ["the uid 120 on n2, but has the uid 321 on n1", "the gid 130 on n2, but does not exist on n3"];
+    let output = machines.expect("setup --no-file-system --dry-run", 0, &warnings);
+    assert_eq!(output.matches("owns files").count(), warnings.len(), "{output}");
+}
+
+#[test]
 fn selinux_counts_only_with_a_policy() {
     let Some(machines) = Machines::new("selinux_counts_only_with_a_policy") else { return };
     let plan_with = |directory: &str| {
