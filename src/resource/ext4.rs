@@ -61,7 +61,12 @@ pub struct Superblock(Block);
 impl Superblock {
     /// `None` if the device has another file system, or cannot be read.
     pub fn read(path: &Path) -> Option<Superblock> {
-        let block = read_block(path, SUPERBLOCK_AT)?;
+        Superblock::read_at(path, 0)
+    }
+
+    /// The same for a file system that begins at this offset in bytes. Only its own fields are valid then.
+    pub fn read_at(path: &Path, start: u64) -> Option<Superblock> {
+        let block = read_block(path, start + SUPERBLOCK_AT)?;
         (u16::from_le_bytes(field(&block, MAGIC_AT)) == MAGIC).then_some(Superblock(block))
     }
 

@@ -40,16 +40,24 @@ pub fn identify<'a>(device: &File, name: &str, configured: &'a str, cx: &Context
     if configured.is_empty() { found.ok_or_else(unknown) } else { Ok(configured) }
 }
 
-/// The size that the superblock of a file system of this type asks of its device.
-pub fn size_bytes(path: &Path, kind: &str) -> Option<u64> {
+/// The type of the file system that begins at this offset in bytes.
+pub fn kind_at(path: &Path, start: u64) -> Option<&'static str> {
+    let has = |at: usize, magic: &[u8]| read_block(path, start + at as u64).is_some_and(|it| it.starts_with(magic));
+    MAGIC.iter().find(|(_, at, magic)| has(*at, magic)).map(|(kind, ..)| *kind)
+}
+
+/// The size that the superblock of a file system of this type asks of its device. It begins at the offset `start`.
+pub fn size_bytes(path: &Path, start: u64, kind: &str) -> Option<u64> {
     match kind {
-        "ext2" | "ext3" | "ext4" => Superblock::read(path)?.size_bytes(),
+        "ext2" | "ext3" | "ext4" => Superblock::read_at(path, start)?.size_bytes(),
         "xfs" => {
-            let block = read_block(path, 0)?;
+            let block = read_block(path, start)?;
             let block_bytes = u32::from_be_bytes(field(&block, XFS_BLOCK_BYTES_AT));
             u64::from_be_bytes(field(&block, XFS_BLOCKS_AT)).checked_mul(block_bytes.into())
         }
-        "btrfs" => Some(u64::from_le_bytes(field(&read_block(path, BTRFS_SUPERBLOCK_AT)?, BTRFS_DEVICE_BYTES_AT))),
+        "btrfs" => {
+            Some(u64::from_le_bytes(field(&read_block(path, start + BTRFS_SUPERBLOCK_AT)?, BTRFS_DEVICE_BYTES_AT)))
+        }
         _ => None,
     }
 }

@@ -137,6 +137,37 @@ impl Resource for Group<'_> {
     }
 }
 
+/// Where a logical volume begins, and how large it is.
+pub struct Place {
+    /// The physical volume that has its first extent.
+    pub disk: PathBuf,
+    /// The offset of that extent in bytes.
+    pub start: u64,
+    pub size_bytes: u64,
+}
+
+/// The place of the logical volume with this path, which need not be active. `None` unless it begins with a linear
+/// segment: only an activation shows the contents of other volumes.
+pub fn place_of(device: &str, cx: &Context<'_>) -> Option<Place> {
+    let columns = "--options=lv_path,lv_dm_path,segtype,seg_start,lv_size,pv_name,pe_start,pvseg_start,vg_extent_size";
+    let mut command = cx.command("lvm", &["pvs", "--segments", "--foreign", "--readonly", "--noheadings", columns]);
+    command.args(["--units=b", "--nosuffix", "--separator=|", "--config", "devices { hints=\"none\" }"]);
+    // `Context::run` would keep only the end of the table, and would complain on a machine without LVM.
+    let table = command.output().ok()?.stdout;
+    String::from_utf8_lossy(&table).lines().find_map(|line| {
+        let fields: Vec<&str> = line.split('|').map(str::trim).collect();
+        let [path, mapper_path, "linear", "0", size, disk, first_at, extent, extent_bytes] = fields[..] else {
+            return None;
+        };
+        if device != path && device != mapper_path {
+            return None;
+        }
+        let number = |text: &str| text.parse::<u64>().ok();
+        let start = number(first_at)? + number(extent)? * number(extent_bytes)?;
+        Some(Place { disk: device::find(disk)?, start, size_bytes: number(size)? })
+    })
+}
+
 /// True if an active volume is known to be open, or to write by itself as a thin pool or a mirror does. Without an
 /// answer it is a stray, which bars every other start but does not stop the owner.
 fn may_write(name: &str, cx: &Context<'_>) -> bool {

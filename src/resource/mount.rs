@@ -15,7 +15,7 @@ use super::ext4::Superblock;
 use super::io_errors::{self, Witness};
 use super::mmp::Mmp;
 use super::task::DiskWork;
-use super::{device, file_system, mount_point, users};
+use super::{device, file_system, lvm, mount_point, users};
 use crate::base::service::{Fault, Outcome};
 use crate::config::service::Kind;
 use crate::drv::mount::{self, MountTable, fstab};
@@ -149,8 +149,8 @@ impl Mount<'_> {
         let Ok(mut file) = File::open(path) else { return Ok(()) };
         let kind = file_system::identify(&file, self.device, self.file_system, cx)?;
         file_system::require_driver(kind, cx)?;
-        if let (Ok(size_bytes), Some(needed_bytes)) = (file.seek(SeekFrom::End(0)), file_system::size_bytes(path, kind))
-        {
+        let needed_bytes = file_system::size_bytes(path, 0, kind);
+        if let (Ok(size_bytes), Some(needed_bytes)) = (file.seek(SeekFrom::End(0)), needed_bytes) {
             device::require_size(self.device, size_bytes, needed_bytes, cx)?;
         }
         if !self.is_writable() {
@@ -163,6 +163,15 @@ impl Mount<'_> {
             return Err(Fault::NoJournal);
         }
         Ok(())
+    }
+
+    /// Rule S12: compares the sizes of a logical volume that is not active and of its file system.
+    fn foresee_on_volume(&self, cx: &Context<'_>) -> Result<(), Fault> {
+        let Some(lvm::Place { disk, start, size_bytes }) = lvm::place_of(self.device, cx) else { return Ok(()) };
+        match file_system::kind_at(&disk, start).and_then(|kind| file_system::size_bytes(&disk, start, kind)) {
+            Some(needed_bytes) => device::require_size(self.device, size_bytes, needed_bytes, cx),
+            None => Ok(()),
+        }
     }
 
     fn require_place(&self, path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
@@ -386,11 +395,13 @@ impl Resource for Mount<'_> {
         if !is_in_earlier {
             mount_point::could_create(directory).map_err(|errno| self.no_directory(errno, cx))?;
         }
-        match self.path(cx) {
-            Some(path) => self.foresee_on(&path, cx),
-            None if self.file_system.is_empty() => Ok(()),
-            None => file_system::require_driver(self.file_system, cx),
+        if let Some(path) = self.path(cx) {
+            return self.foresee_on(&path, cx);
         }
+        if !self.file_system.is_empty() {
+            file_system::require_driver(self.file_system, cx)?;
+        }
+        self.foresee_on_volume(cx)
     }
 
     fn start(&self, cx: &Context<'_>) -> Result<(), Fault> {

@@ -235,6 +235,25 @@ fn an_ext4_that_is_marked_as_having_errors_is_mounted_without_an_fsck() {
 }
 
 #[test]
+fn a_probe_warns_of_an_inactive_logical_volume_that_is_smaller_than_its_file_system() {
+    isolated(|| {
+        let disk = Disk::new("/run/image");
+        let mut rig = mount_of(&disk, "");
+        rig.task.dependent = true;
+        let Kind::Mount { device, .. } = &mut rig.task.kind else { unreachable!() };
+        *device = text("/dev/my-vg/www");
+        assert_eq!(rig.expect(Probe, Done), "", "no such volume");
+        sh(&format!("mkfs.ext4 -q -E offset=5242880 {} 8M", disk.path));
+        for (kind, mib, want) in [("linear", 8, Done), ("linear", 4, Warning(TooSmall)), ("striped", 4, Done)] {
+            let line =
+                format!("/dev/my-vg/www|/dev/mapper/my--vg-www|{kind}|0|{}|/run/disk|1048576|1|4194304", mib << 20);
+            script("/usr/local/sbin/lvm", &format!("echo '  {line}'"));
+            rig.expect(Probe, want);
+        }
+    });
+}
+
+#[test]
 fn a_probe_warns_of_a_device_that_is_smaller_than_its_file_system() {
     isolated(|| {
         for kind in ["ext4", "xfs", "btrfs"] {
