@@ -239,6 +239,9 @@ pub struct Service {
     pub strays: Vec<u8>,
     #[serde(default)]
     pub tainted: Vec<u8>,
+    /// The standbys that warn that a start may fail.
+    #[serde(default)]
+    pub warned: Vec<u8>,
     #[serde(default)]
     pub obstacles: Vec<Obstacle>,
 }

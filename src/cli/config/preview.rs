@@ -17,11 +17,26 @@ pub fn preview(running: &Cluster, next: &Cluster, present: &Services) -> Vec<Str
             None => format!("Service {} will be removed.", old.name),
         });
     }
-    lines.extend(affected(running, next, present).map(|(name, effect)| format!("Service {name} {effect}.")));
+    for (name, effect) in affected(running, next, present) {
+        lines.push(format!("Service {name} {effect}."));
+        lines.extend(warning(&name, next, present));
+    }
     if lines.is_empty() && running.services != next.services {
         lines.push("No running service will be stopped or moved.".into());
     }
     lines
+}
+
+/// Rule S12: names the nodes that may get this service, and foresee that its start would fail.
+fn warning(name: &str, next: &Cluster, present: &Services) -> Option<String> {
+    let (service, state) = (next.services.iter().find(|service| service.name == name)?, present.named(name)?);
+    let listed = next.nodes.iter().filter(|node| service.nodes.is_empty() || service.nodes.contains(&node.id));
+    let warned: Vec<&str> =
+        listed.filter(|node| state.warned.contains(&node.id.get())).map(|node| node.name.as_str()).collect();
+    if warned.is_empty() {
+        return None;
+    }
+    Some(format!("Warning: at present {name} may fail to start on {}. `quorate services` says why.", warned.join(", ")))
 }
 
 /// The name of each service that the change starts, restarts or moves, and the effect on it.

@@ -130,6 +130,9 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                 json.flag("reset_used", row.has(Flags::RESET_USED))?;
                 json.maybe_text("moved_to", row.directive().moved_to.map(name))?;
                 json.list("notes", |list| notes::each(&row, &mut |note| list.text("", note)))?;
+                json.list("warned", |list| {
+                    ids(row.nodes_with(|report| report.warning.is_some()).without(row.holders()), list)
+                })?;
                 json.list("obstacles", |list| {
                     row.obstacles().take(OBSTACLES_MAX).try_for_each(|(nodes, obstacle)| {
                         list.object("", |json| {

@@ -87,6 +87,13 @@ fn warnings(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     Ok(())
 }
 
+/// Rule S12: the warning of a standby and its remedy, if it has one.
+pub fn standby_warning<'a>(row: &Row<'a>, node: NodeId) -> Option<impl fmt::Display + use<'a>> {
+    let (snapshot, id) = (row.snapshot, row.service.id());
+    let failure = row.report(node).warning.filter(|_| !row.holders().contains(node))?;
+    Some(fmt::from_fn(move |f| write!(f, "{}; {}", warning(snapshot, id, failure), remedy(snapshot, id, failure))))
+}
+
 /// An ext4 that works, although a kernel has met an error in it.
 fn error_mark(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     let Some(resource) = row.owner().and_then(|owner| row.report(owner).error_mark) else { return Ok(()) };

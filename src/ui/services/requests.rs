@@ -126,7 +126,19 @@ pub fn consequences(command: &ServiceCommand, snapshot: &Snapshot<'_>, f: &mut F
     if request.force && !holders.is_empty() {
         write!(f, " DANGER: if it cannot be stopped, {from} will be reset, with everything else that runs there.")?;
     }
-    Ok(())
+    match request.verb {
+        Verb::Stop => Ok(()),
+        _ if holders.is_empty() => warn_of(&row, request.node.or(row.next()), f),
+        _ => warn_of(&row, request.node, f),
+    }
+}
+
+/// Adds a line if the node that is to start the service has a warning.
+fn warn_of(row: &Row<'_>, node: Option<NodeId>, f: &mut Formatter<'_>) -> fmt::Result {
+    match node.and_then(|node| Some((row.snapshot.name(node), notes::standby_warning(row, node)?))) {
+        Some((node, warning)) => write!(f, "\nWarning for {} on {node}: {warning}.", row.name()),
+        None => Ok(()),
+    }
 }
 
 /// Writes what becomes of each service of a node that gives them all up. `frozen`: what becomes of a frozen one.
@@ -136,7 +148,10 @@ pub fn evacuation(node: NodeId, frozen: &str, snapshot: &Snapshot<'_>, f: &mut F
             _ if row.has(Flags::FROZEN) => frozen,
             _ if row.has(Flags::STOPPED) || !snapshot.status.quorate => "will be stopped",
             _ if row.tainted().contains(node) => "has had a disk fault, and moves only after a wait or a fence",
-            Some(_) => "will move to another node, which interrupts its clients",
+            Some(next) => {
+                write!(f, "\nService {} will move to another node, which interrupts its clients.", row.name())?;
+                return warn_of(&row, Some(next), f);
+            }
             None => "will be stopped and STAY DOWN: no other node can run it",
         };
         write!(f, "\nService {} {fate}.", row.name())

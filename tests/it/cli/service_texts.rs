@@ -198,7 +198,11 @@ fn every_situation_is_explained() {
         ("failed everywhere", |w| w.unable(1, REFUSED).unable(2, REFUSED).unable(3, MISSING), &["clustat -s web"]),
         ("marked as having errors", |w| w.and(|w| w.report(1).error_mark = Some(0)), &[]),
         ("a check is repeated", |w| w.and(|w| w.report(1).warning = Some(UNANSWERED)), &[]),
-        ("a standby may fail to start it", |w| w.and(|w| w.report(2).warning = Some(TOO_SMALL)), &[]),
+        (
+            "a standby may fail to start it",
+            |w| w.and(|w| w.report(2).warning = Some(TOO_SMALL)),
+            &["may service move web", "may service move web 3", "may service restart web", "may drain", "may leave"],
+        ),
         ("a member still probes", |w| w.is(1, State::Stopped).is(4, State::Unknown), &[]),
         ("moved", |w| w.agreed(Verb::Move, Some(1)), &[]),
         ("stopped", |w| w.is(1, State::Stopped).agreed(Verb::Stop, None), &[]),

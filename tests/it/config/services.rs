@@ -219,6 +219,9 @@ fn the_preview_names_every_start_stop_and_move() {
     let stopped = waiting.replace("true", "false");
     let failback = "nodes = ['my-vm2', 'my-vm1']\nfailback = true";
     assert_eq!(reported(&service("b", 2, ""), json), "");
+    let warned = json.replace("null", "null,\"warned\":[2]");
+    assert!(reported(&service("b", 2, "nodes = ['my-vm2']"), &warned).contains("b may fail to start on my-vm2."));
+    assert!(!reported(&service("b", 2, "nodes = ['my-vm3']"), &warned).contains("Warning"));
     for (second, json, want) in [
         (service("c", 2, ""), json, "Service b will be stopped on my-vm1 and removed. Service c will be started."),
         (service("b", 3, ""), json, "Service b will be restarted, because its resources change"),
