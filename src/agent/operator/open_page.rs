@@ -6,9 +6,6 @@ use std::path::{Path, PathBuf};
 
 use crate::base::NodeId;
 
-/// The directory of these files on a real machine.
-pub const DIRECTORY: &str = "/var/lib/quorate";
-
 /// A file that exists while one hook has a page without an all-clear. Its methods may block.
 pub(super) struct OpenPage {
     directory: PathBuf,

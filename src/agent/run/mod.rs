@@ -21,6 +21,7 @@ use super::config::installed::Installed;
 use super::config::reconfigure::Configs;
 use super::dlm::lockspaces::{CannotStart, Lockspaces};
 use super::dlm::plocks::PlockThread;
+use super::host::last_run::LastRun;
 use super::host::root_disk::{self, RootDisk};
 use super::host::sleep::Sleeper;
 use super::host::system::Host;
@@ -35,7 +36,6 @@ use super::operator::command::Shutdown;
 use super::operator::consoles::Consoles;
 use super::operator::event_log::EventLog;
 use super::operator::hooks::Hooks;
-use super::operator::open_page;
 use super::operator::server::Server;
 use super::operator::source::VERSION;
 use super::probes::Probes;
@@ -63,6 +63,9 @@ use crate::heuristics::Note;
 use crate::scsi::PrError;
 use crate::ui::{AgentEvent, Pace};
 use crate::wire::{Message, Opened};
+
+/// The directory of the files that tell the next agent how this one has ended.
+const LOCAL_DIRECTORY: &str = "/var/lib/quorate";
 
 /// Interval between checks for exited children.
 const REAP_MS: u64 = 1_000;
@@ -115,6 +118,7 @@ pub struct Agent {
     /// The state of the operating system last reported to the core.
     system: System,
     root_disk: RootDisk,
+    last_run: LastRun,
     event_log: Box<EventLog>,
     operator: Operator,
     gossip: Box<Gossip>,
@@ -169,7 +173,9 @@ impl Agent {
             devices::qdisk_opener(&cluster, &data_names, node, emulate.as_deref()).map(start_qdisk).transpose()?;
         let lockspaces = start_lockspaces(&cluster, node, emulate.is_some());
         let probes = Probes::start(cluster.qdisk.as_ref(), emulate.as_deref())?;
-        let hooks = Hooks::start(&cluster, node, emulate.as_deref().unwrap_or(open_page::DIRECTORY).as_ref())?;
+        let directory = emulate.as_deref().unwrap_or(LOCAL_DIRECTORY).as_ref();
+        let hooks = Hooks::start(&cluster, node, directory)?;
+        let last_run = LastRun::start(directory, node)?;
         if let Some(login) = &cluster.console.login {
             consoles.lock(login)?;
         }
@@ -230,6 +236,7 @@ impl Agent {
             host: Host::new(emulated, early::is_daemon()),
             system: System::Booting,
             root_disk: RootDisk::start(root_disk::PROGRAM)?,
+            last_run,
             event_log: Box::new(EventLog::new()),
             operator: Operator::new(consoles, server, hooks, now_ms),
             gossip,
@@ -320,6 +327,7 @@ impl Agent {
         }
         self.root_disk.turn(now_ms);
         self.leave_further(now_ms);
+        self.record_run();
         self.serve(now_ms);
         self.drive_resources();
         if self.may_exit(now_ms) {
@@ -362,6 +370,7 @@ impl Agent {
             ready |= qdisk.poll_done(cx).is_ready();
         }
         ready |= self.config_file.poll_done(cx).is_ready();
+        ready |= self.last_run.poll(cx);
         if let Some(area) = &self.config_area {
             ready |= area.poll_done(cx).is_ready();
         }

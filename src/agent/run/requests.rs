@@ -11,7 +11,7 @@ use crate::drv::os::{process, reset};
 use crate::ui::AgentEvent;
 use crate::ui::disk_changes::reboot_reason;
 
-/// How long the process waits for hooks after the node has left.
+/// How long the process waits for hooks and for its local disk after the node has left.
 const HOOKS_MS_MAX: u64 = 10_000;
 /// How long the process stays up after leaving, so that `quorate leave` can read the result.
 const ANSWER_MS: u64 = 1_000;
@@ -19,9 +19,9 @@ const ANSWER_MS: u64 = 1_000;
 impl Agent {
     /// True if the node has left and the process may exit.
     pub(super) fn may_exit(&self, now_ms: u64) -> bool {
-        self.ended_ms.is_some_and(|ended_ms| {
-            now_ms >= ended_ms + HOOKS_MS_MAX || (self.operator.hooks.are_idle() && now_ms >= ended_ms + ANSWER_MS)
-        })
+        let is_done = self.operator.hooks.are_idle() && !self.last_run.is_on_record();
+        self.ended_ms
+            .is_some_and(|ended_ms| now_ms >= ended_ms + HOOKS_MS_MAX || (is_done && now_ms >= ended_ms + ANSWER_MS))
     }
 
     /// Stops the workload of a leaving node once its services have stopped, because they may use its mounts.

@@ -7,10 +7,11 @@ use crate::agent::host::system::Host;
 use crate::agent::machine::Machine;
 use crate::agent::operator::Operator;
 use crate::agent::operator::source::Source;
-use crate::base::{Account, NodeFailure, NodeSet, Text};
+use crate::base::{Account, NodeFailure, NodeSet, PrKey, Text};
 use crate::cluster::event::Event;
 use crate::cluster::leaving::Leaving;
 use crate::cluster::requests::{DEPARTURES_MAX, Departure, DepartureReason};
+use crate::drv::os::{clock, process};
 use crate::ui::messages::WithNames;
 use crate::ui::{AgentEvent, Snapshot};
 use crate::wire::Message;
@@ -60,6 +61,21 @@ impl Agent {
         let (operator, source, ..) = self.parts(now_ms);
         operator.test_alarm(&source);
         self.report(now_ms);
+    }
+
+    /// Keeps on the local disk whether this node is a member, and learns from there of a failure in an earlier boot.
+    pub(super) fn record_run(&mut self) {
+        // An image keeps no file over a reboot.
+        if matches!(self.host, Host::Initramfs | Host::Booting) || process::is_init() {
+            return;
+        }
+        let key = PrKey::new(self.cluster.id, self.node.id(), self.machine.incarnation);
+        let is_member = self.node.has_joined() && self.leaving != Leaving::Gone;
+        let earlier = self.last_run.turn(is_member.then_some(key));
+        if let Some((node, incarnation)) = earlier.and_then(|key| key.owner(self.cluster.id)) {
+            let restart_s = Some(clock::wall_clock_s());
+            self.gossip.learn(NodeFailure { node, incarnation, last_words: None, eviction: None, restart_s });
+        }
     }
 
     fn look(&mut self, now_ms: u64) {
@@ -144,6 +160,7 @@ impl News {
             node: gone.node,
             incarnation: gone.incarnation,
             last_words: None,
+            restart_s: None,
             eviction: Some(Account {
                 time_s: agent.clock.unix_ms(gone.since_ms).map_or(0, |unix_ms| (unix_ms / 1000) as u32),
                 cause: Text::written(WithNames(snapshot, gone.reason)),

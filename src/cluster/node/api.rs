@@ -111,11 +111,16 @@ impl Node {
     /// The observations for `Leaving::turn`.
     pub fn outlook_of_leave(&self) -> Outlook {
         Outlook {
-            has_joined: self.state.member.gate_is_open(),
+            has_joined: self.has_joined(),
             is_quorate: quorum::is_quorate(&self.cx, &self.state),
             may_go: matches!(self.cx.ended, Some(End::Left(_))) || self.all_leave(),
             refused: self.may_leave().err(),
         }
+    }
+
+    /// Has the gate opened?
+    pub fn has_joined(&self) -> bool {
+        self.state.member.gate_is_open()
     }
 
     /// May an operator confirm on this node that the machine of `node` is off? Returns the incarnation that this

@@ -5,6 +5,7 @@ use core::fmt::{self, Display, Write};
 
 use super::super::date::Date;
 use super::super::json::Json;
+use super::super::messages::services::some_nodes;
 use super::super::messages::{Age, Now, TIME_COLUMNS, When, WithNames};
 use super::super::snapshot::Snapshot;
 use super::super::wrap::Wrap;
@@ -35,10 +36,13 @@ fn write_account<const N: usize>(
     out: &mut Wrap<'_>,
 ) -> fmt::Result {
     if account.time_s > 0 {
-        let local_s = u64::from(account.time_s).saturating_add_signed(snapshot.agent.clock.offset_s.into());
-        write!(out, " at {}{clock}", Date::of(local_s))?;
+        write!(out, " at {}{clock}", local_date(snapshot, account.time_s))?;
     }
     write!(out, ": {}.", account.cause)
+}
+
+fn local_date(snapshot: &Snapshot<'_>, time_s: u32) -> Date {
+    Date::of(u64::from(time_s).saturating_add_signed(snapshot.agent.clock.offset_s.into()))
 }
 
 fn write_failure(snapshot: &Snapshot<'_>, failure: &NodeFailure, out: &mut Wrap<'_>) -> fmt::Result {
@@ -55,6 +59,9 @@ fn write_failure(snapshot: &Snapshot<'_>, failure: &NodeFailure, out: &mut Wrap<
         out.write_str(" It was evicted")?;
         write_account(snapshot, eviction, "", out)?;
     }
+    if let Some(restart_s @ 1..) = failure.unseen_restart_s() {
+        write!(out, " It started again at {}.", local_date(snapshot, restart_s))?;
+    }
     writeln!(out)
 }
 
@@ -68,7 +75,22 @@ fn account_json<const N: usize>(key: &str, account: Option<Account<N>>, json: &m
 
 /// The line in `status`, if any node has failed.
 pub(super) fn status_line(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    latest_failures(snapshot).last().map_or(Ok(()), |failure| write_failure(snapshot, failure, out))
+    let Some(latest) = latest_failures(snapshot).last() else { return Ok(()) };
+    let (cluster, failures) = (snapshot.agent.cluster, snapshot.agent.failures.iter());
+    let unseen = failures.filter(|it| it.unseen_restart_s().is_some() && cluster.node(it.node).is_some());
+    let nodes: NodeSet = unseen.clone().map(|failure| failure.node).collect();
+    if nodes.count() < 2 || !nodes.contains(latest.node) {
+        return write_failure(snapshot, latest, out);
+    }
+    match unseen.clone().count() == cluster.nodes.len() {
+        true => write!(out, "Last failure: all nodes")?,
+        false => write!(out, "Last failure: {}", some_nodes(snapshot, nodes))?,
+    }
+    out.write_str(" went down without leaving the cluster")?;
+    if let Some(restart_s @ 1..) = unseen.filter_map(NodeFailure::unseen_restart_s).max() {
+        write!(out, ". The last started again at {}", local_date(snapshot, restart_s))?;
+    }
+    writeln!(out, "; see `fences`")
 }
 
 /// The last failures of configured nodes, oldest first. Of many only the latest, so that they fit a console's buffer.
@@ -124,7 +146,9 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                 row.number("incarnation", failure.incarnation.0)?;
                 row.text("name", WithNames(snapshot, NodeSet::of(failure.node)))?;
                 account_json("last_words", failure.last_words, row)?;
-                account_json("eviction", failure.eviction, row)
+                account_json("eviction", failure.eviction, row)?;
+                let restart_s = failure.restart_s.filter(|restart_s| *restart_s > 0);
+                row.maybe_number("restart_ms", restart_s.map(|restart_s| 1000 * u64::from(restart_s)))
             })
         })
     })?;

@@ -43,6 +43,7 @@ fn threads_for_heartbeats_and_disks_have_real_time_priority() {
         of("config", ORDINARY),
         of("config-file", ORDINARY),
         of("installed", ORDINARY),
+        of("last-run", ORDINARY),
         of("mounts", ORDINARY),
         of("root-disk", ORDINARY),
         of("uplink", ORDINARY),

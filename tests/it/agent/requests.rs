@@ -7,6 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::process::Command;
 
 use quorate::api::Exit;
+use quorate::api::report::Status;
 use quorate::cluster::Settings;
 use quorate::config::Cluster;
 use quorate::config::check::EXAMPLE_KEY;
@@ -14,7 +15,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::lab::{Lab, tolerate_stalls};
 use crate::support::namespace::inside;
-use crate::support::process::{Agent, wait_for};
+use crate::support::process::{Agent, wait_for, wait_until};
 use crate::support::text::unwrapped;
 
 /// A user without permission to reset the machine.
@@ -213,4 +214,38 @@ fn an_announced_pause_has_to_reach_every_member() {
     assert!(code == Some(7) && unwrapped(&why).contains("my-vm2 (node 2) has not answered"), "{code:?} {why}");
     let (_, status, _) = lab.quorate(1, &["status"]);
     assert!(status.contains("Silent: my-vm2 for "), "{status}");
+}
+
+#[test]
+fn status_tells_that_all_nodes_have_crashed_but_not_that_they_have_left() {
+    let lab = Lab::new("all-crashed", 2, tolerate_stalls);
+    let status = |node| unwrapped(&lab.quorate(node, &["status"]).1);
+    let start_all = || {
+        let agents = lab.start_all();
+        for node in [1, 2] {
+            let (file, incarnation) = (lab.dir.join(format!("member-node{node}")), incarnation(&lab, node));
+            let is_recorded = || fs::read(&file).is_ok_and(|key| key.starts_with(&incarnation.to_be_bytes()));
+            wait_until("the node has recorded that it is a member", is_recorded);
+        }
+        agents
+    };
+    let mut agents = start_all();
+    for (node, agent) in (1..).zip(&mut agents) {
+        assert_eq!(lab.quorate(node, &["leave", "--now", "--yes"]).0, Some(0));
+        assert_eq!(agent.wait_end(), Some(0));
+    }
+    let agents = start_all();
+    assert!(!status(1).contains("Last failure") && !status(2).contains("Last failure"), "{}", status(1));
+    drop(agents);
+    let _agents = start_all();
+    for node in [1, 2] {
+        wait_until("the node tells", || status(node).contains("Last failure: all nodes went down without leaving"));
+    }
+    let fences = unwrapped(&lab.quorate(1, &["fences"]).1);
+    assert_eq!(fences.matches("left no message. It started again at").count(), 2, "{fences}");
+}
+
+fn incarnation(lab: &Lab, node: u8) -> u32 {
+    let status: Status = quorate::api::Client::new(Some(&lab.socket(node))).report().unwrap();
+    status.incarnation
 }

@@ -130,6 +130,7 @@ fn every_message() -> Vec<(&'static str, Message)> {
                 incarnation: Incarnation(70),
                 last_words: Some(Account { time_s: 1_795_361_350, cause: Text::of(b"service web cannot be stopped") }),
                 eviction: Some(Account { time_s: 1_795_361_354, cause: Text::of(b"lost contact") }),
+                restart_s: Some(1_795_361_420),
             }),
         ),
         ("padding", Message::Padding(quorate::wire::message::Padding)),
