@@ -281,10 +281,10 @@ fn answered(ms: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
 
 fn hooks_done(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
     let hooks = snapshot.agent.hooks;
-    if hooks.are_busy {
+    if hooks.is_testing {
         return outcome(Waiting, "a hook is still running", out);
     }
-    match hooks.failed {
+    match hooks.failed_test {
         Some(number) => outcome(Failed, format_args!("hook[{number}] has failed; the agent's log says why"), out),
         None => outcome(Done, "The hooks have run. Check that the test alarm has reached you.", out),
     }

@@ -235,8 +235,10 @@ pub enum DiskCopy {
 pub struct HooksInfo {
     /// The number, from 1, of the first hook whose last run has failed.
     pub failed: Option<usize>,
-    /// A program runs, or is about to.
-    pub are_busy: bool,
+    /// A test alarm has not ended yet.
+    pub is_testing: bool,
+    /// The number of the first hook that has failed the last test alarm.
+    pub failed_test: Option<usize>,
     /// Some hook is for `health` or `alarm`.
     pub can_page: bool,
 }

@@ -60,6 +60,8 @@ struct Notification {
     text: Text,
     /// The program runs only if an earlier agent has left a page open.
     is_only_for_open_page: bool,
+    /// It is a test alarm.
+    is_test: bool,
 }
 
 impl Notification {
@@ -83,6 +85,7 @@ impl Notification {
             health: counted(snapshot).troubles().severity(),
             text: Text::new(),
             is_only_for_open_page: false,
+            is_test: false,
         };
         if let Some(service) = service {
             let _ = write!(notification.service, "{}", WithNames(snapshot, service));
@@ -96,6 +99,7 @@ impl Notification {
 /// The result of a program run.
 struct Done {
     kind: Kind,
+    is_test: bool,
     outcome: Outcome,
     took_ms: u64,
     output: Output,
@@ -141,6 +145,10 @@ struct Runner {
     retry_ms: u64,
     /// Its last run has failed.
     has_failed: bool,
+    /// The test alarms that are queued or running.
+    tests_due: usize,
+    /// The last test alarm has failed, or was dropped.
+    has_failed_test: bool,
 }
 
 /// The hook's name in log lines.
@@ -176,6 +184,8 @@ impl Hooks {
                 is_new: true,
                 retry_ms: 0,
                 has_failed: false,
+                tests_due: 0,
+                has_failed_test: false,
             });
         }
         Ok(Hooks { hooks, me, committed: None, active: None })
@@ -330,7 +340,8 @@ impl Hooks {
     pub fn info(&self) -> HooksInfo {
         HooksInfo {
             failed: self.hooks.iter().find(|hook| hook.has_failed).map(|hook| hook.number),
-            are_busy: !self.are_idle(),
+            is_testing: self.hooks.iter().any(|hook| hook.tests_due > 0),
+            failed_test: self.hooks.iter().find(|hook| hook.has_failed_test).map(|hook| hook.number),
             can_page: self.hooks.iter().any(|hook| hook.paging_kind().is_some()),
         }
     }
@@ -345,11 +356,14 @@ impl Hooks {
         for hook in &mut self.hooks {
             let Some(kind) = hook.paging_kind() else { continue };
             let text = format_args!("degraded: this is a test alarm");
+            hook.tests_due += 1;
             hook.push(Notification {
                 health: Severity::Degraded,
+                is_test: true,
                 ..Notification::new(snapshot, kind, self.me, None, text)
             });
             hook.told = None;
+            hook.retry_ms = 0;
         }
     }
 
@@ -379,14 +393,25 @@ impl Runner {
         if oldest.kind == Kind::Health {
             self.told = None;
         }
+        if oldest.is_test {
+            self.end_test(true);
+        }
         if self.queue.dropped == 1 {
             let word = oldest.kind.as_str();
             log::warn!("{self}: too slow; {HOOK_QUEUE_MAX} events are waiting, dropping the oldest ({word})");
         }
     }
 
+    fn end_test(&mut self, has_failed: bool) {
+        self.tests_due -= 1;
+        self.has_failed_test = has_failed;
+    }
+
     fn report(&mut self, done: &Done) {
         self.has_failed = done.outcome != Outcome::Good;
+        if done.is_test {
+            self.end_test(self.has_failed);
+        }
         if done.kind == Kind::Health && self.has_failed {
             (self.told, self.retry_ms) = (None, clock::boottime_ms() + RETRY_MS);
         }
@@ -511,7 +536,7 @@ fn start(
         } else if is_health {
             page.open();
         }
-        Some(Done { kind: notification.kind, outcome, took_ms, output })
+        Some(Done { kind: notification.kind, is_test: notification.is_test, outcome, took_ms, output })
     })
 }
 

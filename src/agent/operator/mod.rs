@@ -135,7 +135,7 @@ impl Operator {
         self.console_pending = self.consoles.flush();
     }
 
-    /// Queues a test alarm. From now on a client sees that the hooks are busy.
+    /// Queues a test alarm. From now on a client sees that it is under way.
     pub fn test_alarm(&mut self, source: &Source<'_>) {
         source.with_snapshot(self.notes, &mut |snapshot| self.hooks.test(snapshot));
         self.notes.hooks = self.hooks.info();

@@ -28,7 +28,7 @@ pub enum SocketQuery<'a> {
     Answered(u64),
     /// Has this node left the cluster? A `reply::Left`.
     Left,
-    /// Have the hooks ended, and has each succeeded?
+    /// Have the hooks taken the test alarm, and has each succeeded?
     HooksDone,
     /// How far has this request about services come?
     Progress(ServiceCommand),

@@ -116,6 +116,35 @@ fn a_test_alarm_pages_and_tells_whether_the_hook_has_failed() {
 }
 
 #[test]
+fn a_test_alarm_does_not_fail_for_another_hook() {
+    let broken = hook(Kinds::NONE.with(Kind::GateOpen), &["/bin/false"], 10_000);
+    let lab = lab("hooks-test-other", 1, |dir| [vec![broken], pager(dir)].concat());
+    let _agent = lab.start(1);
+    wait_until("the other hook has failed", || lab.quorate(1, &["status"]).1.contains("hook[1] has failed"));
+    assert_eq!(lab.quorate(1, &["test-alarm"]).0, Some(0));
+}
+
+#[test]
+fn a_hook_that_fails_at_its_all_clear_still_gets_one_and_does_not_page_about_itself() {
+    let script = "echo \"$QUORATE_HEALTH\" >> $0/$QUORATE_SELF; [ $QUORATE_HEALTH != ok ] || [ -e $0/mended ]";
+    let on = Kinds::NONE.with(Kind::Health);
+    let lab = lab("hooks-no-all-clear", 1, |dir| vec![hook(on, &["/bin/sh", "-c", script, dir], 10_000)]);
+    let mut agent = lab.start(1);
+    wait_until("the node has joined", || lab.quorate(1, &["gate"]).0 == Some(0));
+    // The second test ends the wait before the next attempt, so a page about the first failure would show.
+    for _ in 0..2 {
+        assert_eq!(lab.quorate(1, &["test-alarm"]).0, Some(0));
+        agent.wait_line("health failed with exit code 1");
+        wait_until("the health tells", || lab.quorate(1, &["check"]).1.contains("has failed"));
+    }
+    drop(agent);
+    assert_eq!(events(&lab, 1), ["degraded", "ok", "degraded", "ok"]);
+    fs::write(lab.dir.join("mended"), "").unwrap();
+    lab.start(1).wait_line("health done in");
+    assert_eq!(events(&lab, 1)[4..], ["ok"]);
+}
+
+#[test]
 fn a_hanging_hook_is_killed_and_delays_no_other() {
     let lab = lab("hooks-hang", 1, |dir| {
         let gate = Kinds::NONE.with(Kind::Quorate).with(Kind::GateOpen);
