@@ -2,8 +2,10 @@
 
 use core::fmt::{self, Write};
 
+use super::disk_changes::find_disk;
 use super::json::Json;
 use super::messages::health::{how_to_install, how_to_restart};
+use super::messages::services::some_nodes;
 use super::messages::{Now, When, WithNames};
 use super::query::{Goal, Query, RhcsQuery, SocketQuery};
 use super::refusal::{Consequences, Refusal, refusal};
@@ -67,12 +69,17 @@ pub fn answer(line: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::
         }
         SocketQuery::Reached(goal) => plain(out, |text| reached(goal, snapshot, text)),
         // These follow a request, and its client may be back before the loop has carried the request out.
-        SocketQuery::Fenced(..) | SocketQuery::Answered(_) | SocketQuery::Left | SocketQuery::HooksDone
+        SocketQuery::Fenced(..)
+        | SocketQuery::GivenUp(_)
+        | SocketQuery::Answered(_)
+        | SocketQuery::Left
+        | SocketQuery::HooksDone
             if snapshot.agent.request_pending =>
         {
             plain(out, |text| outcome(Waiting, "the request is accepted", text))
         }
         SocketQuery::Fenced(node, ms) => plain(out, |text| fenced(&node, ms, snapshot, text)),
+        SocketQuery::GivenUp(disk) => plain(out, |text| given_up(disk.as_str(), snapshot, text)),
         SocketQuery::Answered(ms) => plain(out, |text| answered(ms, snapshot, text)),
         SocketQuery::HooksDone => plain(out, |text| hooks_done(snapshot, text)),
         SocketQuery::Progress(command) => plain(out, |text| progress::answer(&command, snapshot, text)),
@@ -305,6 +312,26 @@ fn fenced(node: &NodeName, ms: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write
     };
     write!(out, "{node} is fenced: after {ms} ms it was proven that it cannot write to the data disks.")?;
     Ok(Done)
+}
+
+/// `Done` once a view has dropped the disk. `Failed` if no node asks for that any more.
+fn given_up(name: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
+    let status = snapshot.status;
+    let disk = find_disk(snapshot.agent.cluster, name).and_then(|index| status.disk(index.into()));
+    let Some(disk) = disk.filter(|disk| disk.role == DiskRole::Active) else {
+        return outcome(Done, "The disk is given up. Remove it from [[data]].", out);
+    };
+    let index = usize::from(disk.index);
+    if status.nodes_with(|node| node.alive && node.disks.give_up.contains(index)).is_empty() {
+        return match disk.give_up_refused {
+            Some(why) => outcome(Failed, format_args!("the request has lapsed: {}", WithNames(snapshot, why)), out),
+            None => outcome(Failed, "the request has lapsed. It would be accepted again now.", out),
+        };
+    }
+    match status.users_of(index) {
+        NodeSet::EMPTY => outcome(Waiting, "the nodes have not agreed on a view without the disk; see `status`", out),
+        users => outcome(Waiting, format_args!("the disk is still in use on {}", some_nodes(snapshot, users)), out),
+    }
 }
 
 /// `Failed` if this node is not leaving, because it has given up.

@@ -89,7 +89,7 @@ about_node!(
 );
 
 /// DANGER: go on without a data disk that is dead for all nodes. They delete its devices, and fences no longer cover
-/// it. Exit code 1: refused.
+/// it. Returns when the cluster has agreed on that. Exit code 1: refused, or the disk is back; 7: timed out.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "give-up")]
 pub struct GiveUpCommand {
@@ -99,17 +99,28 @@ pub struct GiveUpCommand {
     /// do not ask
     #[argh(switch, short = 'y')]
     pub yes: bool,
+    /// seconds to wait (default 120)
+    #[argh(option, default = "120")]
+    pub timeout: u64,
     /// the agent's socket, if several run (default: the only one)
     #[argh(option)]
     pub socket: Option<String>,
 }
 
 impl GiveUpCommand {
-    /// Sends the request.
+    const TOOL: &str = "quorate give-up";
+
+    /// Sends the request and waits for the result.
     pub fn run(&self) -> Exit {
-        let name = word(&self.disk).ok_or((Exit::Usage, "that cannot be a disk; `quorate keys` lists them".into()));
-        let agent = Client::new(self.socket.as_deref());
-        finish("quorate give-up", name.and_then(|name| send(agent, Request::GiveUp(name), self.yes)))
+        finish(Self::TOOL, self.give_up(Client::new(self.socket.as_deref())))
+    }
+
+    fn give_up(&self, agent: Client<'_>) -> Result<Exit, Failure> {
+        let disk = word(&self.disk).ok_or((Exit::Usage, "that cannot be a disk; `quorate keys` lists them".into()))?;
+        send(agent, Request::GiveUp(disk), self.yes)?;
+        let reply: Reply = Wait::new(Self::TOOL, self.timeout).until_done(agent, || SocketQuery::GivenUp(disk))?;
+        print_text(reply.text);
+        Ok(Exit::Ok)
     }
 }
 

@@ -5,7 +5,7 @@ use core::fmt::{self, Display, Formatter};
 use super::rhcs::{RhcsQuery, TypedName};
 use super::typed::Query;
 use crate::base::ConfigStamp;
-use crate::ui::request::{NodeName, ServiceCommand};
+use crate::ui::request::{DiskName, NodeName, ServiceCommand};
 
 /// One line from a client. All but `Console` are answered with an `api::Reply`, whose value is named here, if any.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,6 +24,8 @@ pub enum SocketQuery<'a> {
     Reached(Goal),
     /// Was the named node evicted at most this many milliseconds ago, and is it proven fenced?
     Fenced(NodeName, u64),
+    /// Has the cluster given up the named data disk?
+    GivenUp(DiskName),
     /// Has every member answered a heartbeat that was sent at most this many milliseconds ago?
     Answered(u64),
     /// Has this node left the cluster? A `reply::Left`.
@@ -150,6 +152,8 @@ impl<'a> SocketQuery<'a> {
                 } else if let Some(asked) = line.strip_prefix("fenced ") {
                     let (node, ms) = asked.split_once(' ')?;
                     SocketQuery::Fenced(NodeName::of(node)?, ms.parse().ok()?)
+                } else if let Some(disk) = line.strip_prefix("given-up ") {
+                    SocketQuery::GivenUp(DiskName::of(disk)?)
                 } else if let Some(ms) = line.strip_prefix("answered ") {
                     SocketQuery::Answered(ms.parse().ok()?)
                 } else if let Some(number) = line.strip_prefix("events since ") {
@@ -184,7 +188,7 @@ impl<'a> SocketQuery<'a> {
             | SocketQuery::Settled(_)
             | SocketQuery::Runs(_)
             | SocketQuery::ServiceState(_) => false,
-            SocketQuery::HooksDone => false,
+            SocketQuery::HooksDone | SocketQuery::GivenUp(_) => false,
         }
     }
 }
@@ -206,6 +210,7 @@ impl Display for SocketQuery<'_> {
             SocketQuery::Forced(what) => write!(f, "forced {what}"),
             SocketQuery::Reached(goal) => write!(f, "wait {goal}"),
             SocketQuery::Fenced(node, ms) => write!(f, "fenced {} {ms}", node.as_str()),
+            SocketQuery::GivenUp(disk) => write!(f, "given-up {}", disk.as_str()),
             SocketQuery::Answered(ms) => write!(f, "answered {ms}"),
             SocketQuery::Progress(command) => write!(f, "progress {command}"),
             SocketQuery::Settled(name) => write!(f, "settled {name}"),
@@ -236,7 +241,7 @@ mod tests {
     use crate::ui::request::LINES;
     use crate::ui::topic::{Form, Topic};
 
-    const READ: [&str; 27] = [
+    const READ: [&str; 28] = [
         "status",
         "nodes json",
         "metrics",
@@ -252,6 +257,7 @@ mod tests {
         "data",
         "wait active",
         "fenced 3 1000",
+        "given-up 2",
         "answered 1000",
         "leaving",
         "events since 7",
@@ -295,7 +301,7 @@ mod tests {
 
     #[test]
     fn a_query_is_sent_as_the_line_that_it_is_parsed_from() {
-        for line in READ[..22].iter().chain(&CHANGE).chain(&LINES).copied() {
+        for line in READ[..23].iter().chain(&CHANGE).chain(&LINES).copied() {
             assert_eq!(SocketQuery::parse(line).to_string(), line);
         }
         for line in [

@@ -605,3 +605,18 @@ fn status_warns_of_a_missing_watchdog() {
         }
     });
 }
+
+#[test]
+fn a_give_up_is_done_when_the_disk_is_dropped_and_fails_when_its_request_has_lapsed() {
+    use quorate::api::State::{Done, Failed, Waiting};
+    use quorate::cluster::status::DiskRole::{Active, Dropped};
+    for (role, is_requested, want) in [(Active, true, Waiting), (Active, false, Failed), (Dropped, false, Done)] {
+        let mut status = active();
+        status.disks[0].role = role;
+        status.nodes[0].disks.give_up = [0].into_iter().filter(|_| is_requested).collect();
+        with(&status, &cluster(), |snapshot| {
+            let reply: quorate::api::Reply = crate::support::scene::reply("given-up 1", snapshot);
+            assert_eq!(reply.state, want, "{}", reply.text);
+        });
+    }
+}
