@@ -2,11 +2,11 @@
 //!
 //! It prints a line of JSON with the ports that are taken, reads a line with the addresses to probe, and prints a line
 //! with the probes that have arrived. It sends until its input ends. With no probes expected it only sends. The UDP
-//! port after the given one, which is that of POSIX locks, is tested too.
+//! port after the given one, which is that of POSIX locks, is tested too. Each TCP connection carries 64 KiB in both
+//! directions, which fails where a switch drops large packets.
 
-use std::io;
-use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
-use std::os::fd::OwnedFd;
+use std::io::{self, Read, Write};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -18,6 +18,10 @@ const ROUND: Timespec = Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
 /// Probes that take more rounds count as lost.
 const ROUNDS_TO_REPORT: u32 = 40;
 const ROUNDS_MAX: u32 = 600;
+const BULK_BYTES: usize = 64 << 10;
+
+/// Stands for the name of a port in the probe that has carried `BULK_BYTES` in both directions.
+pub(super) const BULK: &str = "bulk";
 
 /// The name of a port in the first line.
 pub(super) fn port_name(protocol: &str, port: u16) -> String {
@@ -55,8 +59,8 @@ fn exchange(own: IpAddr, udp_port: u16, tcp_port: u16, expected: usize) -> io::R
     let peers: Vec<IpAddr> = line.split_whitespace().filter_map(|ip| ip.parse().ok()).collect();
     // From another port, so that a stateful firewall takes no probe for a reply.
     let sender = UdpSocket::bind((own, 0))?;
-    let _calls = peers.iter().map(|&peer| call(own, (peer, tcp_port).into())).collect::<io::Result<Vec<_>>>()?;
-    let (mut arrived, mut reported) = (Vec::new(), false);
+    let mut calls = peers.iter().map(|&peer| call(own, (peer, tcp_port).into())).collect::<io::Result<Vec<_>>>()?;
+    let (mut accepted, mut arrived, mut reported) = (Vec::new(), Vec::new(), false);
     for round in 0..ROUNDS_MAX {
         for port in udp_ports {
             peers.iter().for_each(|&peer| _ = sender.send_to(b"probe", (peer, port)));
@@ -67,7 +71,11 @@ fn exchange(own: IpAddr, udp_port: u16, tcp_port: u16, expected: usize) -> io::R
         let datagrams = udp.iter().flat_map(|(name, socket)| {
             std::iter::from_fn(move || Some(arrival(name, socket.as_ref()?.recv_from(&mut [0]).ok()?.1.ip())))
         });
-        for probe in datagrams.chain(std::iter::from_fn(|| Some(arrival(&tcp_name, accept(tcp.as_ref()?)?)))) {
+        accepted.extend(std::iter::from_fn(|| accept(tcp.as_ref()?)));
+        calls.iter_mut().chain(&mut accepted).for_each(Connection::turn);
+        let connections = accepted.iter().map(|connection| arrival(&tcp_name, connection.peer));
+        let bulk = accepted.iter().filter(|it| it.is_complete()).map(|connection| arrival(BULK, connection.peer));
+        for probe in datagrams.chain(connections).chain(bulk) {
             if !arrived.contains(&probe) {
                 arrived.push(probe);
             }
@@ -80,18 +88,45 @@ fn exchange(own: IpAddr, udp_port: u16, tcp_port: u16, expected: usize) -> io::R
     Ok(())
 }
 
+/// One end of a TCP connection. It sends `BULK_BYTES`, and one more byte when it has received as many.
+struct Connection {
+    stream: TcpStream,
+    peer: IpAddr,
+    sent_bytes: usize,
+    received_bytes: usize,
+}
+
+impl Connection {
+    fn new(stream: TcpStream, peer: IpAddr) -> Connection {
+        Connection { stream, peer, sent_bytes: 0, received_bytes: 0 }
+    }
+
+    /// Does not block. An error only keeps the connection from becoming complete.
+    fn turn(&mut self) {
+        self.received_bytes += self.stream.read(&mut vec![0; BULK_BYTES + 1]).unwrap_or(0);
+        let due_bytes = BULK_BYTES + usize::from(self.received_bytes >= BULK_BYTES) - self.sent_bytes;
+        self.sent_bytes += self.stream.write(&vec![0; due_bytes]).unwrap_or(0);
+    }
+
+    /// Have the bytes arrived at both ends?
+    fn is_complete(&self) -> bool {
+        self.received_bytes > BULK_BYTES
+    }
+}
+
 /// Begins a connection. Only the other end judges whether it came about.
-fn call(own: IpAddr, to: SocketAddr) -> io::Result<OwnedFd> {
+fn call(own: IpAddr, to: SocketAddr) -> io::Result<Connection> {
     let family = if own.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let socket = rustix::net::socket_with(family, SocketType::STREAM, SocketFlags::NONBLOCK, None)?;
     rustix::net::bind(&socket, &SocketAddr::new(own, 0))?;
     let _ = rustix::net::connect(&socket, &to);
-    Ok(socket)
+    Ok(Connection::new(socket.into(), to.ip()))
 }
 
-fn accept(listener: &TcpListener) -> Option<IpAddr> {
+fn accept(listener: &TcpListener) -> Option<Connection> {
     let (stream, from) = listener.accept().ok()?;
     // A reset leaves no connection behind on the port of the DLM.
     let _ = sockopt::set_socket_linger(&stream, Some(Duration::ZERO));
-    Some(from.ip())
+    stream.set_nonblocking(true).ok()?;
+    Some(Connection::new(stream, from.ip()))
 }

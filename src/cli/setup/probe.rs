@@ -9,7 +9,7 @@ use super::amend::node_of;
 use super::checks::VERSION;
 use super::hosts::Hosts;
 use super::plan::Goal;
-use super::ports::{arrival, port_name};
+use super::ports::{BULK, arrival, port_name};
 use super::step::Plan;
 use super::survey::Survey;
 use super::system::{DLM_PORT, opens_firewall};
@@ -68,7 +68,8 @@ async fn probe(hosts: &Hosts, goal: &Goal, network: usize, plan: &mut Plan) -> R
     let mut probers = Vec::new();
     for ((link, machine), ip) in hosts.links.iter().zip(&hosts.surveys).zip(addresses) {
         let Some(ip) = ip.filter(is_unique) else { continue };
-        let expected = if can_listen(machine) { 3 * peers } else { 0 };
+        // Each peer reaches three ports, and sends the bulk.
+        let expected = if can_listen(machine) { 4 * peers } else { 0 };
         let script = format!("{} child ports {ip} {udp_port} {DLM_PORT} {expected}", program(link, machine).await?);
         let mut dialogue = link.start(&script).await?;
         let taken = receive(&mut dialogue).await?;
@@ -106,6 +107,18 @@ async fn probe(hosts: &Hosts, goal: &Goal, network: usize, plan: &mut Plan) -> R
                 );
                 plan.problem(fatal, text);
             }
+        }
+        let has_come = |name: &str, other: &Prober<'_>| arrived.contains(&arrival(name, other.ip));
+        let is_stuck = |other: &&Prober<'_>| has_come(&port_name("TCP", DLM_PORT), other) && !has_come(BULK, other);
+        let stuck: Vec<_> = probers.iter().filter(is_stuck).map(|other| other.machine.name()).collect();
+        if !stuck.is_empty() {
+            let text = format!(
+                "Small packets pass between {ip} of {} and {}, but 64 KiB do not. Give their network interfaces the \
+                 same MTU, and make sure that each switch port on the way takes packets of that size.",
+                machine.name(),
+                stuck.join(", ")
+            );
+            plan.problem(has_locks && network == 0, text);
         }
     }
     for prober in probers {

@@ -336,6 +336,18 @@ fn one_run_names_all_mistakes() {
 }
 
 #[test]
+fn a_switch_port_that_drops_large_packets_is_found() {
+    let Some(machines) = Machines::new("a_switch_port_that_drops_large_packets") else { return };
+    // A packet that the card is left to split would pass any port.
+    for host in ["n1", "n2", "n3"] {
+        machines.run(host, "ip link set eth0 gso_max_segs 1");
+    }
+    assert!(Command::new("ip").args(["link", "set", "port3", "mtu", "1000"]).status().unwrap().success());
+    let problems = ["of n1 and n3, but 64 KiB do not", "of n2 and n3, but", "of n3 and n1, n2, but"];
+    machines.expect("setup n2 n3 --dry-run", 1, &problems);
+}
+
+#[test]
 fn a_disk_that_is_taken_during_the_run_is_kept() {
     let Some(machines) = Machines::new("a_disk_that_is_taken_during_the_run_is_kept") else { return };
     // Saving the configuration calls sync, after the plan is made and before anything is formatted.
