@@ -48,9 +48,14 @@ impl Cards {
         Ok(Cards { links, addresses: rtnetlink::addresses()? })
     }
 
-    /// The node whose `mac` one of the cards has.
+    /// The node whose `mac` one of the cards has. A bond outlives that card, so a machine with ports is also known by
+    /// its address. Any other machine with a node's address and another card is more likely a copy.
     pub fn node<'a>(&self, cluster: &'a Cluster) -> Option<&'a Node> {
-        self.links.iter().flat_map(macs).find_map(|mac| cluster.node_by_mac(mac))
+        let by_mac = self.links.iter().flat_map(macs).find_map(|mac| cluster.node_by_mac(mac));
+        if by_mac.is_some() || !self.links.iter().any(|link| link.is_port) {
+            return by_mac;
+        }
+        cluster.nodes.iter().find(|node| node.mac.is_some() && self.holder(node.addresses[0].ip).is_some())
     }
 
     /// The names and MAC addresses, for a message.
@@ -188,6 +193,16 @@ mod tests {
             node.addresses = interfaces.iter().map(|_| node.addresses[0]).collect();
             let name = |network| cards.own(&node, network, is_image).map_or("-", |card| &card.name);
             assert_eq!((0..interfaces.len()).map(name).collect::<String>(), chosen, "{present}, {interfaces:?}");
+        }
+    }
+
+    #[test]
+    fn a_bond_that_has_lost_the_named_card_is_known_by_its_address() {
+        let cluster = cluster();
+        for (present, want) in [("a9^ b9@", Some(&cluster.nodes[1])), ("a9 b9@", None)] {
+            let mut cards = cards(present);
+            cards.addresses[0].ip = cluster.nodes[1].addresses[0].ip;
+            assert_eq!(cards.node(&cluster), want, "{present}");
         }
     }
 
