@@ -562,4 +562,9 @@ impl<'a> Snapshot<'a> {
     pub fn members(&self) -> NodeSet {
         self.status.view.as_ref().map_or(NodeSet::EMPTY, |(view, _)| view.members)
     }
+
+    /// Was this node a member when that one went? A cold start evicts the last members, however they have ended.
+    pub fn has_witnessed(&self, gone: &Departure) -> bool {
+        self.status.gate_open.is_some_and(|opened| gone.view > opened)
+    }
 }

@@ -152,9 +152,8 @@ impl News {
             let mut known = agent.failures.iter().filter(|known| known.node == gone.node);
             known.any(|known| (known.incarnation, known.eviction.is_some()) >= (gone.incarnation, true))
         };
-        // A cold start evicts the last members of the cluster, however they have ended.
-        let is_witnessed = |gone: &Departure| status.gate_open.is_some_and(|opened| gone.view > opened);
-        let is_news = |gone: &&Departure| gone.reason != DepartureReason::Left && is_witnessed(gone) && !is_known(gone);
+        let is_news =
+            |gone: &&Departure| gone.reason != DepartureReason::Left && snapshot.has_witnessed(gone) && !is_known(gone);
         let evicted = agent.departures.iter().filter(is_news);
         let account = |gone: &Departure| NodeFailure {
             node: gone.node,

@@ -112,9 +112,9 @@ impl Display for WithNames<'_, AgentEvent> {
             AgentEvent::Fenced(Departure { node, reason: DepartureReason::Left, .. }) => {
                 write!(f, "{} has left the cluster.", WithNames(self.0, node))
             }
-            AgentEvent::Fenced(Departure { node, reason, since_ms, activated_ms, .. }) => {
+            AgentEvent::Fenced(gone @ Departure { node, since_ms, activated_ms, .. }) => {
                 let took = Age(activated_ms.unwrap_or(since_ms).saturating_sub(since_ms));
-                write!(f, "Fenced {} in {took}: {}.", WithNames(self.0, node), WithNames(self.0, reason))
+                write!(f, "Fenced {} in {took}: {}.", WithNames(self.0, node), WithNames(self.0, gone))
             }
             AgentEvent::Health(troubles) => write!(f, "Health is {troubles}."),
             AgentEvent::JournalRecovered(name, journal) => write!(f, "GFS2 {name} has recovered journal {journal}."),

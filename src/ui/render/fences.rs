@@ -28,6 +28,17 @@ impl Display for WithNames<'_, DepartureReason> {
     }
 }
 
+/// The reason, as far as this node can know it.
+impl Display for WithNames<'_, Departure> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let WithNames(snapshot, gone) = *self;
+        if gone.reason == DepartureReason::Lost && !snapshot.has_witnessed(&gone) {
+            return f.write_str("gone before this node joined");
+        }
+        WithNames(snapshot, gone.reason).fmt(f)
+    }
+}
+
 /// Writes ` at 2026-11-22 22:33:36: lost contact.` `clock` follows the time, and says whose clock has told it.
 fn write_account<const N: usize>(
     snapshot: &Snapshot<'_>,
@@ -124,10 +135,10 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     out.indent(TIME_COLUMNS);
     let now_ms = snapshot.agent.now_ms;
     for departure in snapshot.agent.departures {
-        let Departure { node, view, reason, since_ms, .. } = *departure;
+        let Departure { node, view, since_ms, .. } = *departure;
         let (when, took) = (When(snapshot, since_ms), Took(*departure, now_ms));
         let by = WithNames(snapshot, view.term.node.map_or(NodeSet::EMPTY, NodeSet::of));
-        let (node, reason) = (WithNames(snapshot, node), WithNames(snapshot, reason));
+        let (node, reason) = (WithNames(snapshot, node), WithNames(snapshot, *departure));
         writeln!(out, "{when} {node}: {reason}; {took}, view {} by {by}", view.number())?;
     }
     out.indent(4);

@@ -284,3 +284,12 @@ fn a_node_that_has_only_asked_to_leave_still_tells_of_faults() {
         assert!(verdict.contains(want), "{verdict}");
     }
 }
+
+/// The last node of an orderly shutdown is in the last view, as one that has crashed would be.
+#[test]
+fn fences_gives_no_reason_for_a_node_that_was_gone_at_a_cold_start() {
+    let (mut status, mut text) = (active(), String::new());
+    status.gate_open = Some(crate::support::scene::view_id());
+    with(&status, &cluster(), |snapshot| answer::answer("fences", snapshot, &mut text).unwrap());
+    assert!(text.contains("gone before this node joined") && !text.contains("lost contact"), "{text}");
+}

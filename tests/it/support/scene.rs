@@ -150,7 +150,7 @@ pub fn active() -> Status {
             lost: NodeSet::EMPTY,
         }),
         disks,
-        gate_open: Some(view.id),
+        gate_open: Some(ViewId { sequence: 11, ..view.id }),
         self_fence: None,
     }
 }
