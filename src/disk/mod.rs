@@ -172,7 +172,7 @@ pub enum HeaderFault {
     OtherCluster(ClusterId),
     /// The label differs from the configuration.
     OtherLabel,
-    /// The sector size or the interval differs from the configuration.
+    /// The sector size or the interval differs from the configuration, or the sector size from that of the disk.
     OtherSettings,
 }
 

@@ -182,7 +182,7 @@ impl Display for WithNames<'_, DrainWait> {
         let WithNames(snapshot, DrainWait { awaits_flush, left_ms, disk, unanswered }) = *self;
         let why = if unanswered { "this node has no answer to their abort" } else { "see fencing.queued_writes_ms" };
         let (disk, left) = (WithNames(snapshot, Disk(disk)), Age(left_ms));
-        write!(f, "writes of evicted nodes that may still be queued in {disk}. ")?;
+        write!(f, "earlier writes that may still be queued in {disk}. ")?;
         if awaits_flush {
             return f.write_str("The disk has yet to answer a read and a flush. If this persists, repair the storage");
         }

@@ -39,17 +39,12 @@ impl Display for WithNames<'_, Departure> {
     }
 }
 
-/// Writes ` at 2026-11-22 22:33:36: lost contact.` `clock` follows the time, and says whose clock has told it.
-fn write_account<const N: usize>(
-    snapshot: &Snapshot<'_>,
-    account: &Account<N>,
-    clock: &str,
-    out: &mut Wrap<'_>,
-) -> fmt::Result {
-    if account.time_s > 0 {
-        write!(out, " at {}{clock}", local_date(snapshot, account.time_s))?;
+/// Writes ` at 2026-11-22 22:33:36`, if the time is known. `clock` follows, and says whose clock has told it.
+fn write_time(snapshot: &Snapshot<'_>, time_s: u32, clock: &str, out: &mut Wrap<'_>) -> fmt::Result {
+    if time_s == 0 {
+        return Ok(());
     }
-    write!(out, ": {}.", account.cause)
+    write!(out, " at {}{clock}", local_date(snapshot, time_s))
 }
 
 fn local_date(snapshot: &Snapshot<'_>, time_s: u32) -> Date {
@@ -62,13 +57,16 @@ fn write_failure(snapshot: &Snapshot<'_>, failure: &NodeFailure, out: &mut Wrap<
         Some(words) => {
             out.write_str(" reset itself")?;
             // The clock of a machine that was paused is behind, so the two times do not tell the order.
-            write_account(snapshot, words, " by its own clock", out)?;
+            write_time(snapshot, words.time_s, " by its own clock", out)?;
+            // In these words "this node" is the one that has failed.
+            write!(out, ": \"{}\".", words.cause)?;
         }
         None => out.write_str(" left no message.")?,
     }
     if let Some(eviction) = &failure.eviction {
         out.write_str(" It was evicted")?;
-        write_account(snapshot, eviction, "", out)?;
+        write_time(snapshot, eviction.time_s, "", out)?;
+        write!(out, ": {}.", eviction.cause)?;
     }
     if let Some(restart_s @ 1..) = failure.unseen_restart_s() {
         write!(out, " It started again at {}.", local_date(snapshot, restart_s))?;

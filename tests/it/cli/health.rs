@@ -267,7 +267,7 @@ fn fences_does_not_deny_an_eviction_that_it_lists() {
         answer::answer("fences", &Snapshot { agent: &agent, ..*snapshot }, &mut text).unwrap();
     });
     let text = unwrapped(&text);
-    assert!(text.contains("by its own clock: its key is gone. It was evicted at"), "{text}");
+    assert!(text.contains("by its own clock: \"its key is gone\". It was evicted at"), "{text}");
     assert!(!text.contains("No evictions"), "{text}");
 }
 
