@@ -1,6 +1,8 @@
 //! Gives a SCSI command its meaning of SPC-4 on two platforms that deviate from it. Both are known from their source
 //! code only. On any other platform the further commands change no result.
 
+use core::cell::Cell;
+
 use super::request::Request;
 use super::{PrCommand, PrError, PrOutcome, PrReply};
 use crate::base::PrKey;
@@ -56,6 +58,40 @@ fn read_again(command: PrCommand, send: Sender<'_>) -> PrOutcome {
     Ok(reply)
 }
 
+/// The registration that was last made or confirmed through one path. It exposes a list of keys that is falsely empty
+/// even at the second reading, since the failure of a command that changes something is always reported.
+#[derive(Debug, Default)]
+pub struct Witness(Cell<Option<(PrKey, bool)>>);
+
+impl Witness {
+    /// Like [`execute`], but an empty list of keys counts only if the target refuses this registration too.
+    pub fn execute(&self, command: PrCommand, send: Sender<'_>) -> PrOutcome {
+        let outcome = execute(command, send);
+        match (command, &outcome) {
+            (PrCommand::Register { key, aptpl } | PrCommand::Confirm { key, aptpl }, Ok(_)) => {
+                self.0.set(Some((key, aptpl)));
+            }
+            (PrCommand::Unregister { .. }, _) => self.0.set(None),
+            (PrCommand::ReadKeys, Ok(reply)) if is_all_zeros(reply) => self.confirm_loss(send)?,
+            _ => {}
+        }
+        outcome
+    }
+
+    fn confirm_loss(&self, send: Sender<'_>) -> Result<(), PrError> {
+        let Some((key, aptpl)) = self.0.get() else { return Ok(()) };
+        match send(PrCommand::Confirm { key, aptpl }.into()) {
+            // The read has had no answer yet.
+            Ok(_) => Err(PrError::Busy),
+            Err(PrError::ReservationConflict) => {
+                self.0.set(None);
+                Ok(())
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -97,6 +133,23 @@ mod tests {
             _ => Err(PrError::Transport),
         };
         assert_eq!(execute(PrCommand::ReadKeys, &mut dead_path), Err(PrError::Transport));
+    }
+
+    #[test]
+    fn an_empty_list_counts_only_if_the_registration_is_refused_too() {
+        let empty = crate::scsi::reply::keys(&[0; 8]);
+        let refused = Err(PrError::ReservationConflict);
+        for (confirmed, want) in [(Ok(PrReply::Good), Err(PrError::Busy)), (refused, empty.clone())] {
+            let mut target = |request| match request {
+                Request::Pr(PrCommand::ReadKeys) => empty.clone(),
+                Request::Pr(PrCommand::Confirm { .. }) => confirmed.clone(),
+                _ => Ok(PrReply::Good),
+            };
+            let witness = Witness::default();
+            assert_eq!(witness.execute(PrCommand::ReadKeys, &mut target), empty, "nothing is registered yet");
+            witness.execute(register(key(1, 1)), &mut target).unwrap();
+            assert_eq!(witness.execute(PrCommand::ReadKeys, &mut target), want);
+        }
     }
 
     #[test]

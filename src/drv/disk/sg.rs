@@ -38,6 +38,7 @@ pub const AGENT_TIMEOUT_MS: u32 = 120_000;
 #[derive(Debug)]
 pub struct SgDisk {
     file: File,
+    witness: quirks::Witness,
 }
 
 impl SgDisk {
@@ -48,7 +49,7 @@ impl SgDisk {
         let flags = (OFlags::NONBLOCK | OFlags::CLOEXEC).bits() as i32;
         let file = OpenOptions::new().read(true).custom_flags(flags).open(path)?;
         sys::sg_version(file.as_fd())?;
-        Ok(SgDisk { file })
+        Ok(SgDisk { file, witness: quirks::Witness::default() })
     }
 
     /// Sends one command and waits for the result. The kernel begins its error handling after `timeout_ms`, but
@@ -58,7 +59,7 @@ impl SgDisk {
     /// kernel refused it. That is harmless, because such a disk has refused the preceding TEST UNIT READY already. The
     /// kernel does not retry passed-through commands, so one call is at most one execution.
     pub fn execute(&self, command: &PrCommand, timeout_ms: u32) -> PrOutcome {
-        quirks::execute(*command, &mut |request| self.send(&request, timeout_ms))
+        self.witness.execute(*command, &mut |request| self.send(&request, timeout_ms))
     }
 
     /// Has the disk write its cache to the medium.
