@@ -1,12 +1,14 @@
 //! Reads new messages of the kernel log, and writes lines to it.
 
-use std::io;
+use std::fs::File;
+use std::io::{self, Write};
 use std::os::fd::OwnedFd;
+use std::sync::OnceLock;
 
 use log::Level;
 use rustix::fs::{Mode, OFlags, SeekFrom, open, seek};
 use rustix::io::{Errno, retry_on_intr};
-use rustix::net::{AddressFamily, SendFlags, SocketFlags, SocketType, send, socketpair};
+use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, recv, send, socketpair};
 
 /// The device. Each read returns one record (Documentation/ABI/testing/dev-kmsg).
 const DEVICE: &str = "/dev/kmsg";
@@ -18,6 +20,11 @@ const LINE_BYTES_MAX: usize = 512;
 const STACK_BYTES: usize = super::process::stack_bytes(64);
 /// Records read per call. The rest is left for the next call, so that a flood of messages cannot block the caller.
 const RECORDS_MAX: usize = 4096;
+/// By default the kernel takes ten records in five seconds from one descriptor, and the reset has written two.
+const BACKLOG_LINES_MAX: usize = 8;
+
+/// The end of the queue of `Lines` that its thread reads.
+static BACKLOG: OnceLock<OwnedFd> = OnceLock::new();
 
 /// A read position in the kernel log.
 pub struct Kmsg {
@@ -62,19 +69,23 @@ pub struct Lines {
 impl Lines {
     /// Opens the log for writing.
     pub fn open() -> io::Result<Lines> {
-        Lines::to(open(DEVICE, OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty())?)
+        let (lines, backlog) = Lines::to(open(DEVICE, OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty())?)?;
+        let _ = BACKLOG.set(backlog);
+        Ok(lines)
     }
 
-    fn to(device: OwnedFd) -> io::Result<Lines> {
+    /// Also returns the end of the queue that the thread reads.
+    fn to(device: OwnedFd) -> io::Result<(Lines, OwnedFd)> {
         // Each message stays one record, and the thread sees the end when this is dropped.
         let (ours, theirs) = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
+        let backlog = theirs.try_clone()?;
         std::thread::Builder::new().name("kmsg".into()).stack_size(STACK_BYTES).spawn(move || {
             let mut record = [0; LINE_BYTES_MAX];
             while let Ok(length @ 1..) = retry_on_intr(|| rustix::io::read(&theirs, &mut record)) {
                 let _ = rustix::io::write(&device, &record[..length]);
             }
         })?;
-        Ok(Lines { queue: ours })
+        Ok((Lines { queue: ours }, backlog))
     }
 
     /// Queues a line without its time stamp, since the kernel adds its own. It is dropped if the queue is full, or by
@@ -84,6 +95,23 @@ impl Lines {
         // Without a newline the kernel waits for a continuation, and shows the line only when the next one arrives.
         let _ = [priority(level), without_time(line), "\n"].into_iter().try_for_each(|part| record.push_str(part));
         let _ = send(&self.queue, record.as_bytes(), SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
+    }
+}
+
+/// Writes the lines that still wait in `Lines`, so that the dump of a reset has them. Does not allocate or wait.
+pub fn write_backlog(device: &File) {
+    if let Some(backlog) = BACKLOG.get() {
+        drain(backlog, device);
+    }
+}
+
+fn drain(backlog: &OwnedFd, mut device: impl Write) {
+    let mut record = [0; LINE_BYTES_MAX];
+    for _ in 0..BACKLOG_LINES_MAX {
+        let Ok((length @ 4.., _)) = recv(backlog, &mut record[..], RecvFlags::DONTWAIT) else { return };
+        // The level debug is not printed on a console, which could delay the reset.
+        record[..4].copy_from_slice(b"<31>");
+        let _ = device.write_all(&record[..length]);
     }
 }
 
@@ -115,7 +143,7 @@ mod tests {
     #[test]
     fn a_line_is_written_with_its_priority_and_its_end() {
         let (reader, writer) = io::pipe().unwrap();
-        let lines = Lines::to(writer.into()).unwrap();
+        let (lines, _backlog) = Lines::to(writer.into()).unwrap();
         [Level::Error, Level::Warn, Level::Info].into_iter().for_each(|level| lines.put(level, "text"));
         drop(lines);
         assert_eq!(io::read_to_string(reader).unwrap(), "<27>text\n<28>text\n<29>text\n");
@@ -124,8 +152,18 @@ mod tests {
     #[test]
     fn a_log_that_hangs_does_not_block_the_caller() {
         let (_unread, writer) = io::pipe().unwrap();
-        let lines = Lines::to(writer.into()).unwrap();
+        let (lines, _backlog) = Lines::to(writer.into()).unwrap();
         (0..10_000).for_each(|_| lines.put(Level::Error, &"x".repeat(400)));
+    }
+
+    #[test]
+    fn a_reset_writes_the_queued_lines_at_a_level_that_no_console_prints() {
+        let (queue, backlog) =
+            socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None).unwrap();
+        let (lines, mut saved) = (Lines { queue }, Vec::new());
+        ["one", "two"].into_iter().for_each(|line| lines.put(Level::Error, line));
+        drain(&backlog, &mut saved);
+        assert_eq!(saved, b"<31>one\n<31>two\n");
     }
 
     #[test]

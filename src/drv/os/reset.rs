@@ -18,7 +18,7 @@ use std::time::Duration;
 use rustix::system::{RebootCommand, reboot};
 
 use super::watchdog::Watchdog;
-use super::{clock, process, pstore};
+use super::{clock, kmsg, process, pstore};
 use crate::base::limits::CAUSE_BYTES_MAX;
 use crate::base::{PrKey, Text};
 
@@ -192,6 +192,7 @@ fn end(other_code: Option<i32>, reason: fmt::Arguments<'_>, tell: &mut dyn FnMut
             let words = pstore::record(PrKey(key), clock::wall_clock_s(), Text::<CAUSE_BYTES_MAX>::written(reason));
             let _ = fmt::write(&mut record, format_args!("{words}"));
             let _ = log.write_all(record.as_bytes());
+            kmsg::write_backlog(log);
             // Only now, so that the ordinary reboots of the machine leave no dumps.
             handles.set_always_dump(b"Y");
         }
