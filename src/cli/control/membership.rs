@@ -6,7 +6,7 @@ use std::time::Instant;
 use argh::{ArgsInfo, FromArgs};
 
 use crate::api::reply::Left;
-use crate::api::report::Status;
+use crate::api::report::{self, Status};
 use crate::api::{Client, Exit, Failure, Reply, socket};
 use crate::cli::term::{self, Wait, finish, print_text};
 use crate::drv::disk::claim::{self, Claim};
@@ -15,6 +15,8 @@ use crate::ui::request::{NodeName, Request, Word, pause_s};
 
 /// Default time to wait for a fence, in seconds.
 pub(in crate::cli) const FENCED_WITHIN_S: u64 = 40;
+/// Seconds for which `confirm-off` waits until this node leads.
+const TURN_WITHIN_S: u64 = 60;
 
 /// Evict and fence a member: the others remove its key from the data disks, and if it is running, it resets itself.
 /// Returns when it is proven fenced. Exit code 1: refused; 7: timed out.
@@ -38,9 +40,9 @@ pub struct FenceCommand {
     pub socket: Option<String>,
 }
 
-/// Defines a command that names a node, asks first, and waits for nothing.
+/// Defines a command that names a node, and asks first.
 macro_rules! about_node {
-    ($command:ident, $name:tt, $request:path, $help:tt) => {
+    ($command:ident, $name:tt, $send:expr, $help:tt) => {
         #[doc = $help]
         #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
         #[argh(subcommand, name = $name)]
@@ -60,7 +62,7 @@ macro_rules! about_node {
             /// Sends the request.
             pub fn run(&self) -> Exit {
                 let agent = Client::new(self.socket.as_deref());
-                let sent = name(&self.node).and_then(|name| send(agent, $request(name), self.yes));
+                let sent = name(&self.node).and_then(|name| $send(agent, name, self.yes));
                 finish(concat!("quorate ", $name), sent)
             }
         }
@@ -70,21 +72,21 @@ macro_rules! about_node {
 about_node!(
     ConfirmOffCommand,
     "confirm-off",
-    Request::ConfirmOff,
+    confirm_off,
     "DANGER: state that a node which cannot be fenced is off. If it is not, both sides write and the file system is \
-     destroyed. Exit code 1: refused."
+     destroyed. Exit code 1: refused; 7: this node has not become the coordinator within a minute."
 );
 about_node!(
     ReplaceSlotCommand,
     "replace-slot",
-    Request::ReplaceSlot,
+    |agent, name, yes| send(agent, Request::ReplaceSlot(name), yes),
     "DANGER: give up a node's damaged slot on the quorum disk. Do this only when `status` asks for it and all missing \
      nodes are off; otherwise two clusters may form. Exit code 1: refused."
 );
 about_node!(
     AdmitCommand,
     "admit",
-    Request::Admit,
+    |agent, name, yes| send(agent, Request::Admit(name), yes),
     "Admit a node at once that is kept out after repeated failures. Exit code 1: refused."
 );
 
@@ -341,6 +343,30 @@ fn send(agent: Client<'_>, request: Request, is_confirmed: bool) -> Result<Exit,
     }
     eprint!("{}", submit(agent, request)?);
     Ok(Exit::Ok)
+}
+
+/// Only the coordinator takes this request. While a fence cannot be proven, the members lead by turns.
+fn confirm_off(agent: Client<'_>, node: NodeName, is_confirmed: bool) -> Result<Exit, Failure> {
+    let request = Request::ConfirmOff(node);
+    let is_awaited = || -> Result<bool, Failure> {
+        let is_named = |it: &report::Node| it.name == node.as_str() || node.as_str().parse() == Ok(it.id);
+        let is_victim = agent.report::<report::Nodes>()?.machines().any(|it| it.victim && is_named(it));
+        Ok(is_victim && agent.report::<Status>()?.phase.as_deref() == Some("committed"))
+    };
+    let in_turn = |step: &dyn Fn() -> Result<Exit, Failure>| {
+        let mut wait = Wait::new("quorate confirm-off", TURN_WITHIN_S);
+        loop {
+            match step() {
+                Err((Exit::No, why)) if is_awaited().unwrap_or(false) => wait.pause(&why)?,
+                result => return result,
+            }
+        }
+    };
+    if !is_confirmed {
+        in_turn(&|| show_consequences(agent, request))?;
+        term::confirm()?;
+    }
+    in_turn(&|| send(agent, request, true))
 }
 
 /// Prints what the request would do. Fails if the agent would refuse it.
