@@ -211,7 +211,9 @@ fn impaired_nodes(facts: &Facts<'_>, emit: Emit<'_>) {
     let Some(qdisk) = status.qdisk else { return };
     // A quorum disk on the LUN of a data disk refuses a node until that is registered.
     let lacks = |node: &NodeStatus, flag| node.flags.contains(NodeFlags::GATE_OPEN) && !node.flags.contains(flag);
-    tell(Trouble::QuorumDisk, BRIEF_MS, &|node| lacks(node, NodeFlags::QDISK_OK));
+    // A lost path fails the data disks too. They take two timeouts to show that, and should have the first page.
+    let qdisk_ms = BRIEF_MS + 2 * u64::from(facts.timing.io_timeout_ms);
+    tell(Trouble::QuorumDisk, qdisk_ms, &|node| lacks(node, NodeFlags::QDISK_OK));
     tell(Trouble::Score, RETRIED_MS, &|node| lacks(node, NodeFlags::SCORE_OK));
     emit(Trouble::LostSlot.after(BRIEF_MS).of_nodes(qdisk.lost));
 }

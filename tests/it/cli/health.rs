@@ -92,7 +92,7 @@ const STATES: &[(Edit, u64, &str)] = &[
     (|w| w.and(|w| w.status.nodes[2].alive = false), 5, "degraded: my-vm3 is offline"),
     (|w| lacks(w, NodeFlags::GATE_OPEN | NodeFlags::QDISK_OK), 600, "degraded: my-vm5 is offline"),
     (|w| lacks(w, NodeFlags::DATA_OK), 5, "degraded: a data disk does not work on my-vm5"),
-    (|w| lacks(w, NodeFlags::QDISK_OK), 5, "degraded: the quorum disk is not usable on my-vm5"),
+    (|w| lacks(w, NodeFlags::QDISK_OK), 15, "degraded: the quorum disk is not usable on my-vm5"),
     (|w| lacks(w, NodeFlags::SCORE_OK), 30, "degraded: the heuristics fail on my-vm5"),
     (|w| w.unable(2, MISSING), 5, "degraded: service web cannot fail over to my-vm2"),
     (
@@ -165,7 +165,7 @@ fn the_line_begins_with_the_gravest_reasons_and_counts_the_rest() {
     look(&world, &mut onsets, 0);
     let want =
         "critical: a fenced node may have written; my-vm4 is offline; a data disk does not work on my-vm5; and 1 more";
-    assert_eq!(look(&world, &mut onsets, 5000), want);
+    assert_eq!(look(&world, &mut onsets, 15_000), want);
 }
 
 #[test]
