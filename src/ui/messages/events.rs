@@ -30,6 +30,10 @@ impl Display for WithNames<'_, Trace> {
             Trace::HeadStart(peer) => write!(f, "Waiting: the partition of {} is stronger.", node(peer)),
             Trace::Abandoned(view) => write!(f, "View {} was abandoned by its proposer.", view.number()),
             Trace::Committed(view, members) => write!(f, "View {} is committed: {}.", view.number(), nodes(members)),
+            // A node that boots may have read it on the quorum disk, long after its members have stopped.
+            Trace::Activated(view, members) if !members.contains(snapshot.status.node) => {
+                write!(f, "The last known view is {}: {}.", view.number(), nodes(members))
+            }
             Trace::Activated(view, members) => write!(f, "View {} is active: {}.", view.number(), nodes(members)),
             Trace::Evicting(peer, incarnation) => write!(f, "Evicting {}, incarnation {incarnation}.", node(peer)),
             Trace::Preempted { disk: index, key } => {
