@@ -5,7 +5,8 @@ use std::process::Command;
 
 use crate::api::report::{Nodes, Services};
 use crate::config::Cluster;
-use crate::config::service::{Kind, Required, Service};
+use crate::config::service::{Kind, Required, Service, in_network};
+use crate::drv::net::rtnetlink;
 use crate::resource::{ocf, required};
 
 /// One sentence for each service that the change affects. `present` is their state now.
@@ -107,7 +108,7 @@ fn gained<'a>(old: &'a Service, new: &'a Service) -> impl Iterator<Item = Kind> 
     new.kinds().filter(|kind| old.kinds().all(|old| old != *kind))
 }
 
-/// The script, unit or mount that a resource needs, if this machine lacks it, and no mount of the service has it.
+/// The script, unit, mount or network that a resource needs, if this machine and the service's mounts lack it.
 fn missing_here(kind: &Kind, service: &Service) -> Option<String> {
     let path = match kind {
         Kind::Agent { agent, .. } => ocf::path(agent),
@@ -118,6 +119,15 @@ fn missing_here(kind: &Kind, service: &Service) -> Option<String> {
         }
         Kind::Requires(Required::Mount { directory, .. }) => {
             return required::mounted(directory).ok()?.is_none().then(|| format!("file system on {directory}"));
+        }
+        Kind::Address { interface: Some(name), .. } => {
+            let has_it = rtnetlink::links().ok()?.iter().any(|link| link.interface.name == name.as_str());
+            return (!has_it).then(|| format!("network interface {name}"));
+        }
+        Kind::Address { address: ip, .. } => {
+            let has_it =
+                rtnetlink::addresses().ok()?.iter().any(|own| !own.leased && in_network(*ip, own.ip, own.prefix));
+            return (!has_it).then(|| format!("address in the network of {ip}"));
         }
         _ => return None,
     };
