@@ -75,6 +75,10 @@ fn effect(old: &Service, new: &Service, index: usize, next: &Cluster, present: &
     if changed {
         effects.push(format!("restarted, because its resources change (it runs on {owner})"));
     }
+    let mut resources = old.resources.iter().zip(new.resources.iter());
+    if !changed && resources.any(|(old, new)| new.check.is_some() && old.check != new.check) {
+        effects.push("tested with its new check, without a restart".into());
+    }
     if rank.is_none() && !new.nodes.is_empty() {
         effects.push(format!("stopped on {owner}, which is no longer listed, and moved if a listed node can run it"));
     } else if let Some((_, rival)) = rival {

@@ -4,7 +4,7 @@ use heapless::Vec;
 
 use crate::base::limits::RESOURCES_MAX;
 use crate::base::{DiskSet, NodeId, ResourceSet, ServiceId, ServiceSet};
-use crate::config::service::{Kind, PREFERRED_MAX, Resource, Service};
+use crate::config::service::{CheckCommand, Kind, PREFERRED_MAX, Resource, Service};
 use crate::config::{Cluster, Timing, defaults};
 
 /// A service. Fields without a comment of their own are described at [`Service`].
@@ -34,6 +34,8 @@ pub struct ResourceSpec {
     pub exclusive: bool,
     /// See `Kind::digest`.
     pub digest: u32,
+    /// See `CheckCommand::digest`; 0 without a `check`.
+    pub check_digest: u32,
     pub start_ms: u32,
     pub stop_ms: u32,
     pub check_ms: u32,
@@ -55,18 +57,21 @@ impl ServiceSpec {
     /// Extracts it from a checked configuration.
     pub fn of(service: &Service, cluster: &Cluster) -> ServiceSpec {
         let resource =
-            |Resource { ref kind, start_ms, stop_ms, check_ms, check_timeout_ms, exclusive, .. }| ResourceSpec {
-                exclusive: exclusive.unwrap_or_else(|| defaults::exclusive(kind)) || matches!(kind, Kind::Lvm(_)),
-                role: match kind {
-                    Kind::Requires(_) => Role::Requirement,
-                    _ if kind.is_endpoint() => Role::Endpoint,
-                    _ => Role::Writer,
-                },
-                digest: kind.digest(),
-                start_ms,
-                stop_ms,
-                check_ms,
-                check_timeout_ms,
+            |Resource { ref kind, ref check, start_ms, stop_ms, check_ms, check_timeout_ms, exclusive, .. }| {
+                ResourceSpec {
+                    exclusive: exclusive.unwrap_or_else(|| defaults::exclusive(kind)) || matches!(kind, Kind::Lvm(_)),
+                    role: match kind {
+                        Kind::Requires(_) => Role::Requirement,
+                        _ if kind.is_endpoint() => Role::Endpoint,
+                        _ => Role::Writer,
+                    },
+                    digest: kind.digest(),
+                    check_digest: check.as_ref().map_or(0, CheckCommand::digest),
+                    start_ms,
+                    stop_ms,
+                    check_ms,
+                    check_timeout_ms,
+                }
             };
         ServiceSpec {
             id: service.id(),

@@ -112,7 +112,7 @@ impl Supervisor {
         self.instances.retain(|it| it.state().holds() || cx.specs.iter().any(|spec| spec.id == it.spec.id));
         for spec in cx.specs {
             match self.instance(spec.id) {
-                Some(instance) if instance.spec.is_unchanged(spec) => instance.spec.clone_from(spec),
+                Some(instance) if instance.spec.is_unchanged(spec) => instance.follow(spec),
                 Some(instance) if has_ended(instance) => {
                     instance.redefine(spec);
                     instance.inherit_taint(fault_ms);

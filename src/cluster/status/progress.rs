@@ -81,14 +81,16 @@ pub fn of_start(service: &ServiceStatus<'_>, target: Option<NodeId>) -> Progress
     }
 }
 
-/// Will a node on which the service has failed try it again without an operator?
+/// Will a node on which the service or its check has failed try again without an operator?
 pub fn is_tried_again(service: &ServiceStatus<'_>) -> bool {
     let tries = |node| {
         let is_allowed = service.tainted().is_subset(NodeSet::of(node));
         is_allowed && matches!(service.obstacle(node), None | Some(Obstacle::Failed(_)))
     };
     let has_failed = service.nodes_with(|report| report.give_ups > 0);
-    !service.has(Flags::STOPPED | Flags::FROZEN) && !stays_stuck(service) && has_failed.iter().any(tries)
+    !service.has(Flags::STOPPED | Flags::FROZEN)
+        && !stays_stuck(service)
+        && (has_failed.iter().any(tries) || service.fails_its_check())
 }
 
 /// Is the service starting or stopping, other than in a crash loop? An owner that has given the service up and has no

@@ -2,7 +2,7 @@
 
 use super::Status;
 use crate::base::directives::{Directive, Flags};
-use crate::base::service::{Failure, Obstacle, OnStuck, Order, ServiceReport, State};
+use crate::base::service::{Failure, Fault, Obstacle, OnStuck, Order, ServiceReport, State};
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::requests::RequestRefused;
 use crate::cluster::services::{Overview, StuckNotReset, TaintedNotReset};
@@ -152,6 +152,12 @@ impl<'a> ServiceStatus<'a> {
     pub fn failed_recently_on(&self) -> NodeSet {
         let departed = self.overview.and_then(|overview| overview.departed_failures[self.index]);
         self.failed_on().union(departed.iter().map(|(node, _)| *node).collect())
+    }
+
+    /// Has a `check` program failed on its owner, which lets the service run so far?
+    pub fn fails_its_check(&self) -> bool {
+        let warning = self.owner().and_then(|owner| self.report(owner).warning);
+        warning.is_some_and(|warning| matches!(warning.fault, Fault::CheckFailed(_) | Fault::CheckMissing))
     }
 
     /// The holders that cannot stop it.

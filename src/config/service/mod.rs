@@ -90,6 +90,13 @@ impl Service {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckCommand(pub String<COMMAND_BYTES_MAX>);
 
+impl CheckCommand {
+    /// CRC-32C of the command.
+    pub fn digest(&self) -> u32 {
+        digest(self)
+    }
+}
+
 /// CRC-32C of a service or of a part of one.
 fn digest(part: &impl Serialize) -> u32 {
     // A number may take a byte more in its encoding than in memory.

@@ -178,6 +178,7 @@ impl World {
             role: Role::Writer,
             exclusive: true,
             digest: 0,
+            check_digest: 0,
             start_ms: 1,
             stop_ms: 1,
             check_ms,

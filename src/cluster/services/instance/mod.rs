@@ -147,6 +147,8 @@ pub(super) struct Instance {
     started: ResourceSet,
     /// See `ServiceReport::awaits_check`.
     unverified: ResourceSet,
+    /// The resources whose `check` program is new, and has not passed here. It may have a mistake (rule S11).
+    new_checks: ResourceSet,
     /// The resources whose last operation was a check that found a mark of errors.
     error_marks: ResourceSet,
     warnings: Warnings,
@@ -177,6 +179,7 @@ impl Instance {
             held: ResourceSet::EMPTY,
             started: ResourceSet::EMPTY,
             unverified: ResourceSet::EMPTY,
+            new_checks: ResourceSet::EMPTY,
             error_marks: ResourceSet::EMPTY,
             warnings: Warnings::default(),
             stopping: Stopping::default(),
@@ -193,6 +196,22 @@ impl Instance {
         let own = self.spec.all().without(self.gained);
         let gained = spec.those(|new| own.iter().all(|index| self.spec.resources[index].digest != new.digest));
         *self = Instance { gained, was_here: self.was_here, stopped_here: self.stopped_here, ..Instance::new(spec) };
+    }
+
+    /// Takes a definition with the same resources. A new `check` is tried at once.
+    pub fn follow(&mut self, spec: &ServiceSpec) {
+        for (index, (old, new)) in self.spec.resources.iter().zip(&spec.resources).enumerate() {
+            if old.check_digest == new.check_digest {
+                continue;
+            }
+            self.new_checks.set(index, new.check_digest != 0);
+            if self.state == State::Running {
+                self.in_flight.take_if(|it| it.operation == Operation::Check && usize::from(it.resource) == index);
+                self.unverified.set(index, true);
+                self.due_ms[index] = 0;
+            }
+        }
+        self.spec.clone_from(spec);
     }
 
     pub fn state(&self) -> State {

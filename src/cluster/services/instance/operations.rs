@@ -152,12 +152,14 @@ impl Instance {
             (Operation::Probe, _) => self.probed(outcome, cx, effects),
             (Operation::Start, None) => {
                 self.started.set(index, true);
+                self.new_checks.set(index, false);
                 self.unverified.set(index, true);
                 self.due_ms[index] = self.due_ms[index].min(cx.now_ms + FIRST_CHECK_MS);
             }
             (Operation::Check, None) => {
                 self.unverified.set(index, false);
                 self.untried.set(index, false);
+                self.new_checks.set(index, false);
                 self.unfit.take_if(|unfit| unfit.resource == resource);
                 self.history.last.take_if(|last| last.resource == resource && last.fault.is_of_upgrade());
             }
@@ -182,7 +184,14 @@ impl Instance {
         let warning = |fault| Failure { resource, operation, fault };
         let before = self.warnings.first();
         let mut is_repeated = false;
+        let is_new = operation == Operation::Check && self.new_checks.contains(resource.into());
         match outcome {
+            // The daemon has run well without it, and no start would pass it if it has a mistake.
+            Outcome::Failed(fault @ (Fault::TimedOut | Fault::CheckFailed(_))) if is_new => {
+                self.warnings.answered(resource.into(), Some(warning(fault)));
+                self.unverified.set(resource.into(), false);
+                is_repeated = true;
+            }
             Outcome::Failed(fault @ (Fault::TimedOut | Fault::CheckFailed(_))) => {
                 is_repeated = self.repeat(warning(fault), begun_ms, cx);
             }

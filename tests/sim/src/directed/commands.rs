@@ -405,3 +405,21 @@ pub(super) fn s8_change_without_a_place_is_foreseen() {
     let apart = ServiceSpec { apart_from: quorate::base::ServiceSet::of(1), ..web(&[1]) };
     assert!(world.first_loss(node(1), &[apart, db(&[1])]).is_some(), "both move to one node");
 }
+
+/// S11: a `check` that has never passed is only told. Once it has passed, its failure restarts the daemon.
+pub(super) fn s11_new_check_stops_no_service() {
+    let fails = Defect::CheckSays(quorate::base::service::Fault::CheckFailed(1));
+    let mut world = running(&[web(&[2, 3])]);
+    wait(&mut world, 5 * S);
+    world.add_defect(fails, set(&[2]), DAEMON, 100 * S);
+    reconfigure(&mut world, |settings| {
+        settings.services[0].resources[DAEMON as usize].check_digest = 1;
+        settings.services[0].digest ^= 1;
+    });
+    stays(&mut world, 90 * S);
+    assert!(world.report_of(node(2), 0).unwrap().warning.is_some());
+    stays(&mut world, 20 * S);
+    world.add_defect(fails, set(&[2]), DAEMON, 40 * S);
+    wait(&mut world, 40 * S);
+    assert!(times(&world, Start, DAEMON).len() > 1);
+}

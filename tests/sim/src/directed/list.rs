@@ -491,6 +491,7 @@ macro_rules! each_directed_scenario {
             b8_votes_of_the_qdisk_change_only_on_the_qdisk,
             s4_last_node_without_a_network_is_replaced,
             s8_change_without_a_place_is_foreseen,
+            s11_new_check_stops_no_service,
         }
     };
 }

@@ -45,6 +45,7 @@ pub fn service_spec(id: ServiceId, resources: Range<Resource>) -> ServiceSpec {
         },
         exclusive: is_mount(resource),
         digest: resource,
+        check_digest: 0,
         start_ms: 10_000,
         stop_ms: 8_000,
         check_ms: 2_000,
@@ -81,6 +82,7 @@ fn draw_spec(rng: &mut Rng, id: ServiceId, block: u32, options: &Options) -> Ser
     if rng.below(4) == 0 {
         for resource in &mut spec.resources {
             *resource = ResourceSpec {
+                check_digest: 1,
                 start_ms: 6_000,
                 stop_ms: 12_000,
                 check_ms: 5_000,
