@@ -29,7 +29,6 @@ fn policies(pid: u32) -> BTreeMap<String, u32> {
 fn threads_for_heartbeats_and_disks_have_real_time_priority() {
     let lab = Lab::new("priority", 2, |_| ());
     let agents = lab.start_all();
-    let found = policies(agents[0].child.id());
     // If the kernel refuses, all threads are ordinary, and the agent has logged that.
     let refused = agents[0].log.contains("SCHED_RR: ");
     let urgent = if refused { ORDINARY } else { ROUND_ROBIN };
@@ -49,7 +48,11 @@ fn threads_for_heartbeats_and_disks_have_real_time_priority() {
         of("uplink", ORDINARY),
         of("zone", ORDINARY),
     ]);
-    assert_eq!(found, wanted);
+    // A thread takes its name when it first runs.
+    crate::support::process::wait_for("these threads", || {
+        let found = policies(agents[0].child.id());
+        if found == wanted { Ok(()) } else { Err(found) }
+    });
 }
 
 /// src/agent/worker.rs has the reason.
