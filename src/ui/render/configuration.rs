@@ -44,6 +44,14 @@ pub fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     if missing != NodeSet::EMPTY {
         writeln!(out, "It is still missing on {}.", WithNames(snapshot, missing))?;
     }
+    let absent = missing.intersection(status.nodes_with(|node| !node.member));
+    if !absent.is_empty() {
+        writeln!(
+            Wrap::new(out, 0),
+            "The change waits for the return of {}. To make it without that, apply it again.",
+            WithNames(snapshot, absent)
+        )?;
+    }
     if !status.rivals_of_staged().is_empty() {
         writeln!(
             Wrap::new(out, 0),
