@@ -190,6 +190,13 @@ impl<'a> ServiceStatus<'a> {
         self.current()?.best(self.index)
     }
 
+    /// Does it wait for a start that only this member can give it, as during a fence?
+    pub fn waits_only_for(&self, node: NodeId) -> bool {
+        let Some(overview) = self.current() else { return false };
+        let able: NodeSet = overview.view.members.iter().filter(|it| self.obstacle(*it).is_none()).collect();
+        self.holders().is_empty() && !self.has(Flags::STOPPED | Flags::FROZEN) && able == NodeSet::of(node)
+    }
+
     /// Why the node is not reset if it cannot stop it.
     pub fn spared(&self, node: NodeId) -> Option<StuckNotReset> {
         self.current()?.spared(self.index, node)
