@@ -137,9 +137,10 @@ impl Checker {
             // active, so a still later view that admits the node again is no excuse until the node knows of it.
             // Either of the two views may be the one that was committed without the qdisk.
             let without_qdisk = own_lacks_qdisk || !known.view.holds_qdisk;
-            let other_history = (without_qdisk || known.given_up || self.clock_went_back || self.qdisk_lied)
-                && !known.view.has_member(node, incarnation)
-                && own.is_some_and(|own| own < known.view.id);
+            let other_history =
+                (without_qdisk || known.given_up || !self.clocks_set_back.is_empty() || self.qdisk_lied)
+                    && !known.view.has_member(node, incarnation)
+                    && own.is_some_and(|own| own < known.view.id);
             counts && (evicted || other_history)
         })
     }

@@ -129,7 +129,8 @@ impl Checker {
         }
     }
 
-    /// The answer to a REGISTER came during a pause, and is unread. For its node the command is still in flight.
+    /// The answer to a REGISTER came during a pause, and is unread. For its node the command is still in flight
+    /// (docs/reference/limits.md).
     pub fn answer_is_unread(&mut self, who: IncarnationId, disk: u8) {
         self.register_state(who, disk).in_flight = true;
     }

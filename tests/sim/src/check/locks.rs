@@ -61,7 +61,7 @@ impl Checker {
         let generation = (*name, *who, roster.generations.of(who.0));
         // A clock that was set back may give an incarnation number twice (docs/internals/PROTOCOL.md, section 2).
         if self.locks.generations.insert(generation, *instance).is_some_and(|before| before != *instance)
-            && !self.clock_went_back
+            && !self.clocks_set_back.contains(who.0)
         {
             let text = format!("two generations of {} in {name} have the same number", who.0);
             return self.fail("LOCKS", now, text);

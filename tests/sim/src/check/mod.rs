@@ -16,7 +16,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::base::{Incarnation, NodeId, PrKey, Term, ViewId};
+use quorate::base::{Incarnation, NodeId, NodeSet, PrKey, Term, ViewId};
 use quorate::cluster::Settings;
 use quorate::scsi::Held;
 
@@ -114,10 +114,14 @@ pub struct Checker {
     pub qdisk_lied: bool,
     /// Only the rules that protect data are checked.
     pub only_safety: bool,
-    /// A machine was restored from a snapshot: the names and promises of nodes are no longer checked.
+    /// A machine was restored from a snapshot: the names and promises of nodes are not checked until it has rebooted,
+    /// and all nodes are in one view again.
     pub went_back: bool,
-    /// A wall clock was set back: view names and incarnations that are distinguished only by clocks may repeat.
-    pub clock_went_back: bool,
+    /// The nodes whose wall clock was set back: their views and incarnations may repeat, if only clocks tell them
+    /// apart.
+    pub clocks_set_back: NodeSet,
+    /// The nodes that were ever restored from a snapshot.
+    restored: NodeSet,
     pub(crate) settings: Settings,
     /// All configurations that operators applied, by version and digest. The one in the images is `settings`.
     pub(crate) configs: BTreeMap<(u32, u32), Settings>,
@@ -158,7 +162,8 @@ impl Checker {
             qdisk_lied: false,
             only_safety: false,
             went_back: false,
-            clock_went_back: false,
+            clocks_set_back: NodeSet::EMPTY,
+            restored: NodeSet::EMPTY,
             settings,
             configs: BTreeMap::new(),
             incarnations: BTreeMap::new(),
@@ -184,13 +189,15 @@ impl Checker {
     /// An incarnation was chosen in this boot of the machine. Its number may repeat an earlier one that no other node
     /// can know.
     pub fn started(&mut self, who: IncarnationId, boot: u32) {
-        let (clock_back, on_slot) = (self.clock_went_back, self.is_on_slot(who));
+        let (clock_back, on_slot) = (self.clocks_set_back.contains(who.0), self.is_on_slot(who));
         let entry =
             self.incarnations.entry(who).or_insert_with(|| IncarnationRecord { boot, ..IncarnationRecord::default() });
         if entry.boot != boot {
             let counted = entry.gate.is_some() || entry.registers.values().any(|state| state.sent > 0);
             // Where the qdisk remembers the number, a clock that was set back does not excuse its reuse.
+            // A restored machine may have overwritten that memory.
             let reused = (counted && (!clock_back || on_slot)) || entry.reused;
+            let reused = reused && !self.restored.contains(who.0);
             *entry = IncarnationRecord { boot, reused, second_writer: true, ..IncarnationRecord::default() };
             self.reported_committed.remove(&who);
             self.promised.remove(&who);
@@ -216,6 +223,7 @@ impl Checker {
     pub fn rewound(&mut self, who: IncarnationId) {
         self.incarnations.entry(who).or_default().rewound = true;
         self.went_back = true;
+        self.restored.insert(who.0);
         self.reported_committed.remove(&who);
     }
 

@@ -227,25 +227,36 @@ impl Checker {
         if let Some(node) = self.forgets(known) {
             return Err(("I1", format!("although it ignores earlier evicted incarnations of {node}")));
         }
-        let newer = |known: &Known| {
-            let before = |other: &&Known| other.active.is_some_and(|active| active < known.seen);
-            self.active().filter(before).find(|other| other.view.id > known.view.id && !other.given_up)
-        };
-        // The known gap B4: a view without the configured qdisk, or with another one, is unknown to the next view that
-        // has the qdisk, and to its successors. Only the clock orders the two then.
-        let gap = (self.clock_went_back && !view.holds_qdisk)
-            || self.settings.qdisk.is_some()
-                && self.views.values().chain([known]).any(|known| {
-                    let after = known.committed.is_some() || known.view.id == view.id;
-                    let elsewhere = |newer: &View| !newer.holds_qdisk || newer.qdisk_uuid != known.view.qdisk_uuid;
-                    after && known.view.holds_qdisk && newer(known).is_some_and(|newer| elsewhere(&newer.view))
-                });
-        match newer(known) {
-            Some(newer) if !gap && !self.are_rival_histories(view, &newer.view) => {
-                Err(("I1", format!("although it was proposed after the activation of {}", newer.view.id)))
-            }
-            Some(_) | None => Ok(()),
+        // Without the qdisk, only the clocks order the views of nodes that have all rebooted.
+        if !self.clocks_set_back.is_empty() && !view.holds_qdisk {
+            return Ok(());
         }
+        let is_ignored =
+            |newer: &&Known| !self.is_behind_a_gap(newer, known) && !self.are_rival_histories(view, &newer.view);
+        match self.overtaken_by(known).find(is_ignored) {
+            Some(newer) => Err(("I1", format!("although it was proposed after the activation of {}", newer.view.id))),
+            None => Ok(()),
+        }
+    }
+
+    /// The views with a higher name that were active before this one was proposed.
+    fn overtaken_by<'a>(&'a self, known: &'a Known) -> impl Iterator<Item = &'a Known> {
+        let before = self.active().filter(|other| other.active.is_some_and(|active| active < known.seen));
+        before.filter(|other| other.view.id > known.view.id && !other.given_up)
+    }
+
+    /// The known gap B4: a view without the configured qdisk, or with another one, is unknown to the next view that has
+    /// the qdisk, and to its successors. Only the clock orders the two then. The gap hides no view that is activated
+    /// later on the same qdisk.
+    fn is_behind_a_gap(&self, newer: &Known, known: &Known) -> bool {
+        let hides = |gap: &Known| {
+            let elsewhere = |other: &Known| !other.view.holds_qdisk || other.view.qdisk_uuid != gap.view.qdisk_uuid;
+            (gap.committed.is_some() || gap.view.id == known.view.id)
+                && gap.view.holds_qdisk
+                && self.overtaken_by(gap).next().is_some_and(elsewhere)
+                && (newer.active < Some(gap.seen) || elsewhere(newer))
+        };
+        self.settings.qdisk.is_some() && self.views.values().any(hides)
     }
 
     /// A documented limit: without a qdisk, nodes that boot from images of different age may each begin a history under

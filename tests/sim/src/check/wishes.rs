@@ -33,6 +33,12 @@ impl Checker {
         })
     }
 
+    /// Does this view or a later one carry out a request with `--force` about the service?
+    pub(crate) fn is_forced_since(&self, view: ViewId, service: ServiceId) -> bool {
+        let mut amendments = self.views.range(view..).filter_map(|(_, known)| known.amendment);
+        amendments.any(|it| it.request.service == service && it.request.force)
+    }
+
     pub(crate) fn wishes(&self, view: ViewId, service: ServiceId, node: NodeId) -> Wishes {
         let requests = self.history_of(view, service).filter_map(|(id, _)| Some(self.views[&id].amendment?.request));
         let relevant = requests.filter(|request| match request.service {

@@ -228,8 +228,7 @@ impl World {
     /// not reset, must be in an active view of its own within the bound (L1). After that all nodes must recover again.
     /// The other checkers verify that no two sides survive.
     pub(super) fn final_split(&mut self) {
-        // A machine restored from a snapshot may have to reset at any time.
-        if !self.options.last_split || self.checker.went_back || !self.converged() {
+        if !self.options.last_split || !self.converged() {
             return;
         }
         // A qdisk that came back last, or was replaced, is adopted and claimed only by further views.

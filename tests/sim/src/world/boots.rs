@@ -122,9 +122,24 @@ impl World {
             4 => 30 * 365 * 86_400,
             _ => self.rng.magnitude(1, 100_000) as i64,
         };
-        self.checker.clock_went_back |= wrong_s < self.machines[node].wall_off_s;
+        if wrong_s < self.machines[node].wall_off_s {
+            self.checker.clocks_set_back.insert(node_id(node));
+        }
         self.machines[node].wall_off_s = wrong_s;
         self.log(|| format!("n{}: wall clock off by {wrong_s} s", node + 1));
+    }
+
+    /// Operators set the clocks that are not set, and reboot the nodes that wait for one.
+    pub(super) fn set_missing_clocks(&mut self) {
+        self.options.no_wall_clock = false;
+        for node in 0..self.machines.len() {
+            if self.wall_clock_s(node) == 0 {
+                self.machines[node].wall_off_s = 0;
+            }
+            if self.waits_for_a_clock(node) {
+                self.kill(node, "rebooted with a clock");
+            }
+        }
     }
 
     /// Ends the agent, which loses its state. Machine, kernel, I_T nexuses and mounts remain.
@@ -237,6 +252,7 @@ impl World {
             self.nexus_lost(node);
         }
         self.counters.restores += 1;
+        (then.restored, self.has_restore) = (true, true);
         if then.rewound {
             self.checker.rewound(who);
         }
@@ -249,6 +265,15 @@ impl World {
         self.start_mounts(node);
         self.app_write(node);
         self.pump(node);
+    }
+
+    /// All checkers apply again once the restored machines have rebooted, and all nodes are in one view.
+    pub(super) fn end_restore(&mut self) {
+        let runs_restored = || self.machines.iter().any(|machine| machine.restored);
+        if self.has_restore && !runs_restored() && self.converged() {
+            self.log(|| "*** nothing is left of the restore".to_string());
+            (self.has_restore, self.checker.went_back) = (false, false);
+        }
     }
 
     fn waits_for_disks(&self, node: usize) -> bool {

@@ -291,7 +291,8 @@ impl World {
         self.queue.push(self.now, Due::Settle);
     }
 
-    /// Operators poll the nodes and give each the configuration that it waits for.
+    /// Operators apply the last configuration on the coordinator, from which the members of its active view have to get
+    /// it. Each other node is given that one, and the one that it waits for.
     pub(super) fn poll_configs(&mut self) {
         self.queue.push(self.now + S, Due::Settle);
         if let Some(disks) = self.tend_disks().filter(|disks| *disks != self.configs.last().settings.data_disks) {
@@ -299,6 +300,9 @@ impl World {
         }
         for node in 0..self.machines.len() {
             let Some(core) = &self.machines[node].node else { continue };
+            if core.followed().is_some_and(|(view, is_active)| is_active && view.coordinator() != Some(core.id())) {
+                continue;
+            }
             if let Some(wanted) = core.wanted_config().and_then(|wanted| self.configs.number(wanted)) {
                 self.hand_over(node, wanted, 0);
             }

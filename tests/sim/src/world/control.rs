@@ -118,7 +118,7 @@ impl World {
 
     /// Sets the wall clock of the node back. The next boot reads it.
     pub fn set_clock_back(&mut self, node: NodeId, back_s: i64) {
-        self.checker.clock_went_back = true;
+        self.checker.clocks_set_back.insert(node);
         self.machines[node.index()].wall_off_s -= back_s;
     }
 

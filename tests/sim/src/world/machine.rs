@@ -142,6 +142,8 @@ pub(super) struct Machine {
     pub word: Option<Word>,
     /// The machine was restored from a snapshot.
     pub rewound: bool,
+    /// This boot was restored from a snapshot, even if it had sent nothing since.
+    pub restored: bool,
     /// A peer or a disk has seen a later state, so the machine must reset or be evicted.
     pub must_go: bool,
     /// In a snapshot: the sequence of the machine's slot on the qdisk when it was taken.
@@ -242,6 +244,7 @@ impl Machine {
             sent: 0,
             word: None,
             rewound: false,
+            restored: false,
             must_go: false,
             slot_in_snapshot: 0,
             slot_lost: 0,

@@ -183,6 +183,10 @@ pub struct World {
     faults_on: bool,
     /// The start of the fault-free period; `Micros::MAX` before all faults are healed.
     calm_since: Micros,
+    /// A machine was restored from a snapshot, and the cluster has not got over that yet.
+    has_restore: bool,
+    /// When a machine's clock last jumped.
+    last_jump: Option<Micros>,
     /// A buffer, lent to each step.
     actions: Option<Box<Actions>>,
     /// Buffers of decoded reads, for reuse.
@@ -266,6 +270,8 @@ impl World {
             ticket: 0,
             faults_on: options.faults_for > 0,
             calm_since: Micros::MAX,
+            has_restore: false,
+            last_jump: None,
             actions: Some(Box::new(Actions::new())),
             images: Vec::new(),
             hooks: Vec::new(),
@@ -332,21 +338,44 @@ impl World {
         }
         self.heal();
         let healed = self.now;
-        let bound = self.now + self.options.heal_within + 10 * S;
-        self.run_until_converged(bound);
-        // A machine without a clock whose slot cannot be read reports that and waits for an operator.
-        let back = self.converged() || self.waits_for_operator();
-        if !back && self.checker.violation.is_none() {
-            let text = self.describe_divergence() + &self.describe_kernels();
-            self.checker.fail("L1", self.now, text);
-        }
+        self.check_nodes_recover();
         self.end_plocks(self.converged());
         self.check_rewound_members();
         self.counters.heal_us = self.now - healed;
+        self.reboot_restored_machines();
         self.check_services_recover();
         self.final_split();
         self.check_services_recover();
         self.finish()
+    }
+
+    /// L1.
+    fn check_nodes_recover(&mut self) {
+        let within = self.options.heal_within + 10 * S;
+        self.run_until_converged(self.now + within);
+        // A machine without a clock whose slot cannot be read reports that and waits for an operator.
+        if self.waits_for_operator() {
+            self.set_missing_clocks();
+            self.run_until_converged(self.now + within);
+        }
+        if !self.converged() && self.checker.violation.is_none() {
+            let text = self.describe_divergence() + &self.describe_kernels();
+            self.checker.fail("L1", self.now, text);
+        }
+    }
+
+    /// Operators reboot the machines whose restore has gone unnoticed, so that the rest of the run is judged in full.
+    fn reboot_restored_machines(&mut self) {
+        if !self.has_restore {
+            return;
+        }
+        for node in 0..self.machines.len() {
+            if self.machines[node].restored {
+                self.kill(node, "rebooted after its restore");
+            }
+        }
+        self.check_nodes_recover();
+        self.end_restore();
     }
 
     /// Runs until all nodes have recovered. Meanwhile operators admit nodes that are kept out because of repeated

@@ -18,6 +18,7 @@ impl World {
         }
         let next = self.now + self.rng.between(1, self.options.fault_every * 2);
         self.queue.push(next, Due::Nemesis);
+        self.end_restore();
         let fault = self.rng.pick(&self.options.faults);
         let node = self.rng.below(self.machines.len() as u64) as usize;
         let length = self.rng.magnitude(50 * MS, self.options.fault_length_max);
@@ -115,7 +116,10 @@ impl World {
             Fault::WallClock => self.set_wall_clock(node),
             Fault::AgentRestart => self.end_agent(node),
             Fault::Snapshot => self.take_snapshot(node, end),
-            Fault::ClockJump => self.machines[node].clock.jump(length),
+            Fault::ClockJump => {
+                self.machines[node].clock.jump(length);
+                self.last_jump = Some(self.now);
+            }
             Fault::ForeignReserve => self.foreign_reserve(disk, end),
             Fault::ForeignPreempt => self.foreign_preempt(disk, end),
             Fault::ForeignClear => self.foreign_clear(disk),
@@ -398,8 +402,11 @@ impl World {
 
     /// Whether a node that really has no clock reports that it needs its operator.
     pub(super) fn waits_for_operator(&self) -> bool {
-        let waits = |node| self.status(node).is_some_and(|status| status.waiting_for == Waiting::Clock);
-        self.machines.iter().any(|machine| !machine.had_clock && waits(machine.index))
+        (0..self.machines.len()).any(|node| self.waits_for_a_clock(node))
+    }
+
+    pub(super) fn waits_for_a_clock(&self, node: usize) -> bool {
+        !self.machines[node].had_clock && self.status(node).is_some_and(|status| status.waiting_for == Waiting::Clock)
     }
 
     /// The status of every node, for the report.

@@ -60,7 +60,7 @@ impl World {
     pub(super) fn poll_plocks(&mut self) {
         let Some(mut overlay) = self.plocks.0.take_if(|overlay| self.now >= overlay.look_at) else { return };
         // After these faults the core no longer promises one history, or incarnations that are never repeated.
-        if self.counters.restores > 0 || self.checker.qdisk_lied || self.checker.clock_went_back {
+        if self.counters.restores > 0 || self.checker.qdisk_lied || !self.checker.clocks_set_back.is_empty() {
             return self.take_verdict(*overlay);
         }
         overlay.look_at = self.now + LOOK_EVERY;

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate::base::directives::ServiceRequest;
 use quorate::base::service::{Fault, Operation, Outcome, STANDSTILL_MS, ServiceReport};
-use quorate::base::{NodeId, NodeSet, ServiceId};
+use quorate::base::{NodeId, NodeSet, ServiceId, ViewId};
 use quorate::cluster::event::{Op, System};
 use quorate::cluster::services::Supervised;
 use quorate::cluster::services::spec::ServiceSpec;
@@ -65,6 +66,12 @@ pub struct Host {
     /// The state of the system that an agent was told last, and the number of that agent's start.
     reported: Option<(System, u32)>,
     pub(super) reasons: Reasons,
+    /// The requests that were typed here since this node last started their service.
+    pub(super) typed: Vec<ServiceRequest>,
+    /// The view under which this node last started each service.
+    pub(super) started_under: BTreeMap<u16, ViewId>,
+    /// The resources that were active, or about to be started, when the definitions last changed.
+    pub(super) inherited: BTreeSet<Resource>,
 }
 
 impl Host {
@@ -145,6 +152,8 @@ impl World {
             let is_known = |spec| machine.host.specs.contains(spec) || core.settings().services.contains(spec);
             assert!(specs().all(is_known), "the agent has no other definition");
             machine.host.specs = specs().cloned().collect();
+            let starting = core.supervised().filter(|it| it.is_starting).flat_map(|it| resources_of(it.spec));
+            machine.host.inherited = machine.host.held.keys().copied().chain(starting).collect();
         }
         self.note_reasons(node, input);
     }
@@ -174,6 +183,12 @@ impl World {
         self.check_call(call, &spec, view);
         self.check_reason(call, &spec, view);
         self.services.calls.push(call);
+        if operation == Operation::Start {
+            let machine = &mut self.machines[node];
+            let pending = machine.node.as_ref().and_then(|core| core.pending_service_request());
+            machine.host.typed.retain(|typed| typed.service != service || Some(*typed) == pending);
+            machine.host.started_under.insert(service.0, view);
+        }
         let begun_ms = self.machines[node].clock.ms(self.now);
         let deadline_ms = begun_ms + u64::from(timeout_ms);
         let slow = self.has_defect(node, resource, Defect::Slow);
@@ -262,9 +277,10 @@ impl World {
             (Operation::Stop, _) => _ = host.stuck.insert(resource),
             _ => {}
         }
+        let disk = self.disk_of(resource);
         let host = &mut self.machines[node].host;
         if outcome.is_io_error() {
-            host.reasons.disk_fault = Some(self.now);
+            host.reasons.disk_faults.insert(disk, self.now);
         }
         if let Outcome::Failed(fault) = outcome
             && operation != Operation::Probe

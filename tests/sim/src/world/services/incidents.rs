@@ -221,6 +221,7 @@ impl World {
             machine.power == Power::On && machine.node.as_ref().is_some_and(|core| core.may_request(request).is_ok());
         if accepted {
             self.services.typed.push((by, request));
+            self.machines[by.index()].host.typed.push(request);
             self.log(|| format!("{by}: operator requests {request:?}"));
             self.give(by.index(), self.machines[by.index()].boot, Input::ServiceRequest(request));
         }
@@ -257,7 +258,7 @@ impl World {
     /// Somebody starts a resource without the agent.
     pub fn start_by_hand(&mut self, node: NodeId, resource: Resource) {
         self.count_service("starts by hand");
-        self.services.meddled |= is_mount(resource);
+        self.services.meddled.extend(is_mount(resource).then_some(resource));
         self.machines[node.index()].host.held.entry(resource).or_insert(Held {
             works: true,
             by_agent: false,

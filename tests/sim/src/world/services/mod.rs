@@ -60,8 +60,8 @@ pub(super) struct Services {
     calls: Vec<Call>,
     /// The accepted requests of all operators.
     typed: Vec<(NodeId, ServiceRequest)>,
-    /// Somebody has mounted a file system by hand.
-    meddled: bool,
+    /// The file systems that somebody has mounted by hand.
+    meddled: BTreeSet<Resource>,
     /// The resources that have passed a check.
     checked: BTreeSet<Resource>,
 }
@@ -76,7 +76,7 @@ impl Services {
             defects: Vec::new(),
             calls: Vec::new(),
             typed: Vec::new(),
-            meddled: false,
+            meddled: BTreeSet::new(),
             checked: BTreeSet::new(),
         }
     }

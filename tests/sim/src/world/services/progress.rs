@@ -33,8 +33,8 @@ pub(super) struct Reasons {
     view: Option<ViewId>,
     /// The resources that did not start, or lack a link or a requirement, until a check passes. Their service may move.
     unfit: BTreeSet<Resource>,
-    /// When a data disk has last failed or been silent, or a resource has reported an I/O error.
-    pub disk_fault: Option<Micros>,
+    /// When each data disk has last failed or been silent, or a resource on it has reported an I/O error.
+    pub disk_faults: BTreeMap<usize, Micros>,
     /// When each data disk last answered; `None` after an error.
     answered_ms: BTreeMap<usize, Option<u64>>,
 }
@@ -71,10 +71,11 @@ impl World {
             let disks = self.disks_in_role(core.id(), DiskRole::Active).iter();
             let lost: DiskSet = disks.filter(|disk| reasons.answered_ms.get(disk).is_none_or(silent)).collect();
             let no_disk = !lost.is_empty();
-            reasons.disk_fault = if no_disk { Some(self.now) } else { reasons.disk_fault };
+            reasons.disk_faults.extend(lost.iter().map(|disk| (disk, self.now)));
             // Healthy services leave a node before it is evicted for another one.
-            let may_be_evicted =
-                machine.host.specs.len() > 1 && (self.may_be_tainted(&reasons) || !machine.host.stuck.is_empty());
+            let is_tainted = |spec| self.may_be_tainted(&reasons, spec);
+            let may_be_evicted = machine.host.specs.len() > 1
+                && (machine.host.specs.iter().any(is_tainted) || !machine.host.stuck.is_empty());
             let for_all = may_be_evicted || !self.has_lease(node) || view.directives.drained.contains(core.id());
             reasons.view = Some(view.id);
             // While no view could record a stop, it holds wherever it was typed.
@@ -85,6 +86,7 @@ impl World {
                     || (no_disk && is_stopped(spec))
                     || view.members.iter().any(|by| self.has_pending_stop(by, spec.id))
                     || !lost.intersection(spec.disks).is_empty()
+                    || self.is_mounted_by_hand(spec)
                     || self.is_unwanted(core, view, spec)
             });
             unwanted.for_each(|spec| reasons.note(spec.id));
@@ -101,8 +103,16 @@ impl World {
         pending.is_some_and(|request| (request.verb, request.service) == (Verb::Stop, service))
     }
 
-    pub(super) fn may_be_tainted(&self, reasons: &Reasons) -> bool {
-        reasons.disk_fault.is_some_and(|at| self.now < at + TAINT_MAX)
+    /// Has a disk of the service failed lately? A taint can outlast a configuration that gives the service other disks.
+    pub(super) fn may_be_tainted(&self, reasons: &Reasons, spec: &ServiceSpec) -> bool {
+        let disks = if self.checker.configs.is_empty() { spec.disks } else { DiskSet::ALL };
+        reasons.disk_faults.iter().any(|(disk, at)| disks.contains(*disk) && self.now < at + TAINT_MAX)
+    }
+
+    /// Does some machine have a file system of this service mounted without its agent?
+    fn is_mounted_by_hand(&self, spec: &ServiceSpec) -> bool {
+        let is_by_hand = |mount| self.machines.iter().any(|it| it.host.held.get(mount).is_some_and(|it| !it.by_agent));
+        self.services.meddled.range(resources_of(spec)).any(is_by_hand)
     }
 
     /// Whether an operator or the configuration wants the service stopped on this node.
@@ -113,6 +123,8 @@ impl World {
         let directive = view.directives.of(spec.id);
         let mut preferred = spec.nodes.iter().take_while(|node| **node != me);
         let fails_back = spec.failback && preferred.any(|node| view.members.contains(*node));
+        // Services that have to stay apart can share a node only after a new configuration or a mount by hand.
+        let may_meet = |rival| !self.checker.configs.is_empty() || self.was_meddled(spec) || self.was_meddled(rival);
         directive.flags.contains(Flags::STOPPED)
             || view
                 .directives
@@ -120,13 +132,13 @@ impl World {
                 .is_some_and(|last| (last.request.verb, last.request.service) == (Verb::Restart, spec.id))
             || directive.moved_to.map_or(fails_back, |node| node != me)
             || !is_listed(spec, me)
-            || (self.rivals_may_meet() && rivals(specs, spec.id).next().is_some())
+            || rivals(specs, spec.id).any(may_meet)
     }
 
     /// MOVE. Every move and every restart begins with a stop.
     pub(super) fn check_reason(&mut self, call: Call, spec: &ServiceSpec, view: ViewId) {
         let (service, is_stray) = (spec.id, !self.machines[call.node.index()].host.owns(spec));
-        let excused = is_stray || self.services.meddled || self.has_typed_stop(call.node, service);
+        let excused = is_stray || self.has_typed_stop(call.node, service);
         let host = &mut self.machines[call.node.index()].host;
         let is_unfit = host.reasons.unfit.range(resources_of(spec)).next().is_some();
         match (call.operation, host.reasons.by_service.get(&service.0)) {
@@ -140,7 +152,7 @@ impl World {
 
     /// L2. Operators only thaw services, since a frozen one may stay in any state.
     pub(in crate::world) fn check_services_recover(&mut self) {
-        if !self.has_services() || !self.converged() || self.counters.restores > 0 {
+        if !self.has_services() || !self.converged() {
             return;
         }
         let bound = self.now + RUNS_WITHIN + PAUSE_MAX.min(self.now);
@@ -149,8 +161,11 @@ impl World {
             let unsettled = |spec: &&ServiceSpec| view.is_none_or(|view| !self.has_recovered(spec, &view));
             let services: Vec<ServiceId> =
                 self.settings.services.iter().filter(unsettled).map(|spec| spec.id).collect();
-            if services.is_empty() || self.waits_for_operator() {
+            if services.is_empty() {
                 return;
+            }
+            if self.waits_for_operator() {
+                self.set_missing_clocks();
             }
             if self.now >= bound {
                 let text = format!("{services:?} did not recover{}", self.describe_service(services[0]));

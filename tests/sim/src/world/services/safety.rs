@@ -7,8 +7,7 @@ use quorate::base::{NodeId, ServiceId, ViewId};
 use quorate::cluster::services::spec::ServiceSpec;
 
 use super::specs::{is_endpoint, is_required, resources_of};
-use super::{Call, Defect, Resource};
-use crate::fault::Fault;
+use super::{Call, Defect, Host, Resource};
 use crate::queue::{MS, Micros};
 use crate::world::machine::Machine;
 use crate::world::{World, node_id};
@@ -33,10 +32,10 @@ pub(super) fn is_listed(spec: &ServiceSpec, node: NodeId) -> bool {
 }
 
 impl World {
-    /// A snapshot brings back resources that were stopped, so nothing is promised after a restore. A quorum disk that
-    /// lies leaves only V1, which rests on the data disks.
+    /// A snapshot brings back resources that were stopped, so nothing is promised until the cluster has got over a
+    /// restore.
     pub(super) fn fail_service(&mut self, rule: &'static str, text: String) {
-        if self.counters.restores == 0 && (!self.checker.qdisk_lied || rule == "V1") {
+        if !self.has_restore {
             self.checker.fail(rule, self.now, text);
         }
     }
@@ -71,16 +70,18 @@ impl World {
         (is_endpoint(one.resource) && nodes.iter().all(answers)).then_some(("V5", "both answer clients"))
     }
 
-    /// The exceptions of V5: a clock that jumps, a paused machine until its lease has ended by its own clock, and an
-    /// evicted node that has not lost its quorum yet.
+    /// The exceptions of V5: a clock that has just jumped, by which a successor may not have waited long enough; a
+    /// paused machine until its lease has ended by its own clock; and an evicted node that has not lost its quorum yet.
     fn escapes_lease(&self, node: NodeId) -> bool {
         let lease = 2 * u64::from(self.settings.timing.disk_interval_ms) * MS;
         let paused = self.is_paused(node) || self.now < self.machines[node.index()].well_since + 2 * lease;
         let fenced = !self.keys(0).contains(&self.key_of(node));
-        self.counters.faults.contains_key(&Fault::ClockJump) || paused || (fenced && self.has_quorum(node))
+        let silence = self.settings.timing.suspect_ms() * MS;
+        let jumped = self.last_jump.is_some_and(|at| self.now < at + 2 * (silence + lease));
+        jumped || paused || (fenced && self.has_quorum(node))
     }
 
-    fn has_quorum(&self, node: NodeId) -> bool {
+    pub(super) fn has_quorum(&self, node: NodeId) -> bool {
         self.status_of(node).is_some_and(|status| status.quorate)
     }
 
@@ -96,7 +97,6 @@ impl World {
         let local_stop = stops && (host.shutting_down || self.has_typed_stop(node, spec.id));
         let configured = self.checker.history_of(view, spec.id).next().map(|(_, spec)| spec);
         let active = self.checker.views.get(&view).is_some_and(|known| known.active.is_some());
-        let beside_rival = || rivals(&self.settings.services, spec.id).any(|rival| host.owns(rival));
         // The agent has had a chance to notice if the mount went before its last start or stop of this service.
         let lacks_mount = || {
             let is_work = |it: &&Call| it.node == node && all.contains(&it.resource) && !it.operation.only_reads();
@@ -120,21 +120,36 @@ impl World {
             ("V6", starts && wishes.drained, "although the node was drained"),
             ("V6", wishes.frozen && !local_stop, "although the service was frozen"),
             ("PLACE", starts && configured.is_some_and(|spec| !is_listed(spec, node)), "although it is not listed"),
-            ("PLACE", starts && !self.rivals_may_meet() && beside_rival(), "beside a rival"),
+            ("PLACE", starts && self.is_beside_a_rival(host, spec, view), "beside a rival"),
         ];
         if let Some((rule, _, text)) = rules.into_iter().find(|(_, broken, _)| *broken) {
             self.fail_service(rule, format!("{node} begins {operation:?} of resource {resource} {text}"));
         }
     }
 
-    /// Services that have to stay apart can share a node only after a new configuration or a start by hand.
-    pub(super) fn rivals_may_meet(&self) -> bool {
-        self.services.meddled || !self.checker.configs.is_empty()
+    /// Has the agent started a service from which this one has to stay apart? Two of them may share a node only if a
+    /// new configuration has found both there, or after a mount by hand.
+    fn is_beside_a_rival(&self, host: &Host, spec: &ServiceSpec, view: ViewId) -> bool {
+        let Some(known) = self.checker.views.get(&view) else { return false };
+        let specs = &self.checker.settings_of(known.view.config).services;
+        // While an earlier definition is being stopped, its resources may be taken for those of a rival.
+        if host.specs.iter().any(|supervised| !specs.contains(supervised)) {
+            return false;
+        }
+        let is_inherited = |spec| host.inherited.range(resources_of(spec)).next().is_some();
+        let may_meet =
+            |rival| (is_inherited(spec) && is_inherited(rival)) || self.was_meddled(spec) || self.was_meddled(rival);
+        rivals(specs, spec.id).any(|rival| host.owns(rival) && !may_meet(rival))
+    }
+
+    /// Has somebody ever mounted a file system of this service by hand?
+    pub(super) fn was_meddled(&self, spec: &ServiceSpec) -> bool {
+        self.services.meddled.range(resources_of(spec)).next().is_some()
     }
 
     /// Without quorum such a stop takes effect on this node, and no view shows it.
     pub(super) fn has_typed_stop(&self, node: NodeId, service: ServiceId) -> bool {
-        self.services.typed.iter().any(|(by, typed)| (*by, typed.verb, typed.service) == (node, Verb::Stop, service))
+        self.machines[node.index()].host.typed.iter().any(|typed| (typed.verb, typed.service) == (Verb::Stop, service))
     }
 
     /// A node logs that its view has carried out its request. That must not happen more often than it was typed.
@@ -145,8 +160,9 @@ impl World {
         let typed = self.services.typed.iter().filter(|(by, typed)| (*by, typed.verb, typed.service) == key).count();
         let amendments = self.checker.ancestors(view.id).filter_map(|known| known.amendment);
         let done = amendments.filter(|done| (done.by, done.request.verb, done.request.service) == key).count();
+        let is_meddled = self.checker.history_of(view.id, request.service).any(|(_, spec)| self.was_meddled(spec));
         match request.verb {
-            Verb::Conflict if !self.services.meddled => self.fail_service("V4", format!("false alarm: {request:?}")),
+            Verb::Conflict if !is_meddled => self.fail_service("V4", format!("false alarm: {request:?}")),
             Verb::Conflict | Verb::Reset | Verb::ResetAfterFault | Verb::Pin => {}
             _ if done > typed => {
                 self.fail_service("V6", format!("{request:?}: typed {typed} times, done {done} times"))
@@ -171,8 +187,10 @@ impl World {
     pub(in crate::world) fn check_eviction_for_a_disk(&mut self, node: usize, service: ServiceId) {
         let Some((view, _)) = self.view_of(node_id(node)) else { return };
         let wishes = self.checker.wishes(view.id, service, node_id(node));
+        let host = &self.machines[node].host;
+        let is_tainted = host.specs.iter().any(|spec| spec.id == service && self.may_be_tainted(&host.reasons, spec));
         let rules = [
-            (!self.may_be_tainted(&self.machines[node].host.reasons), "no disk has failed"),
+            (!is_tainted, "none of its disks has failed"),
             (wishes.frozen, "it is frozen"),
             (wishes.stopped, "it was stopped"),
         ];
@@ -187,7 +205,10 @@ impl World {
         let host = &self.machines[node].host;
         let spec = host.specs.iter().find(|spec| spec.id == service);
         let wishes = self.checker.wishes(view.id, service, node_id(node));
-        let forced = self.services.typed.iter().any(|(_, typed)| typed.service == service && typed.force);
+        // `--force` counts until the node starts the service again.
+        let started = host.started_under.get(&service.0).copied().unwrap_or(ViewId::ZERO);
+        let forced = self.checker.is_forced_since(started, service)
+            || host.typed.iter().any(|typed| typed.service == service && typed.force);
         let has_run = spec.is_some_and(|spec| resources_of(spec).all(|it| self.services.checked.contains(&it)));
         let is_well = |other: &ServiceSpec| {
             other.id != service
@@ -195,7 +216,8 @@ impl World {
                 && host.runs(other)
                 && host.stuck.range(resources_of(other)).next().is_none()
         };
-        let harms = host.specs.iter().any(is_well) && !self.may_be_tainted(&host.reasons);
+        let is_tainted = host.specs.iter().any(|spec| self.may_be_tainted(&host.reasons, spec));
+        let harms = host.specs.iter().any(is_well) && !is_tainted;
         let rules = [
             (spec.is_none_or(|spec| host.stuck.range(resources_of(spec)).next().is_none()), "no stop has failed"),
             (wishes.frozen, "it is frozen"),
