@@ -1,10 +1,14 @@
 //! Seeds that once exposed a bug. `cargo xtask test sim` also runs fresh seeds, different for each commit.
 
-use quorate_sim::{Fault, Options, Overrides, Report, run};
+use quorate_sim::{Accident, Fault, Options, Overrides, Report, run};
 
 /// Plays a world on a thread with a large stack, which unoptimised builds need.
+fn play_as_drawn(world: Options) -> Report {
+    std::thread::Builder::new().stack_size(64 << 20).spawn(|| run(world)).unwrap().join().unwrap()
+}
+
 fn play(world: Options) -> Report {
-    std::thread::Builder::new().stack_size(64 << 20).spawn(|| run(world.without_media())).unwrap().join().unwrap()
+    play_as_drawn(world.without_media())
 }
 
 fn holds(world: Options) {
@@ -60,6 +64,13 @@ fn two_restores_in_a_row_may_go_unnoticed() {
 #[test]
 fn a_node_registers_early_after_a_refused_repair() {
     holds(Options::draw(93018565));
+}
+
+/// The last node is drained while it fences the owner of a service. The preview has to name that service.
+#[test]
+fn a_drain_warns_of_a_service_that_waits_for_its_start() {
+    let report = play_as_drawn(Options::draw_for_accident(84100012, Accident::Command));
+    assert!(report.violation.is_none(), "{report}");
 }
 
 /// A REGISTER takes 4.5 s of its 5, and a pause that is too short to be noticed takes the rest.

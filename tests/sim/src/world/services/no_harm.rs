@@ -21,6 +21,8 @@ use crate::world::World;
 const SETTLED: Micros = 30 * S;
 /// The cluster knows of the fault by then. A command cannot allow for one that comes later.
 const NOTICED: Micros = 8 * S;
+/// The same for a fault of the network, which the sides settle only after a wait.
+const SPLIT_NOTICED: Micros = 40 * S;
 /// The time after the command. It exceeds the grace time of a service, and that of a leave.
 const WATCHED: Micros = 200 * S;
 /// Longer than the run, and as long as a pause that can be announced.
@@ -41,11 +43,17 @@ enum Lasting {
     /// Of two seconds, for all nodes. The taint lasts.
     DiskBlip,
     QdiskDeadForAll,
+    /// One node hears no other, and none hears it.
+    CutOff,
+    /// One node is heard by no other.
+    Unheard,
+    /// The first of two networks, or the only one.
+    NetworkDead,
     Resource(Defect),
 }
 
 impl Lasting {
-    const ALL: [Lasting; 12] = [
+    const ALL: [Lasting; 15] = [
         Lasting::Nothing,
         Lasting::Off,
         Lasting::Paused,
@@ -54,11 +62,25 @@ impl Lasting {
         Lasting::DiskDeadForAll,
         Lasting::DiskBlip,
         Lasting::QdiskDeadForAll,
+        Lasting::CutOff,
+        Lasting::Unheard,
+        Lasting::NetworkDead,
         Lasting::Resource(Defect::NoLink),
         Lasting::Resource(Defect::Crashes),
         Lasting::Resource(Defect::Fails(Operation::Start)),
         Lasting::Resource(Defect::Hangs(Operation::Stop)),
     ];
+
+    fn is_of_network(self) -> bool {
+        matches!(self, Lasting::CutOff | Lasting::Unheard | Lasting::NetworkDead)
+    }
+
+    /// The result of a command can still come when this fault ends, so the command may wait until its timeout.
+    fn may_delay(self) -> bool {
+        matches!(self, Lasting::Paused | Lasting::DiesInPause | Lasting::DiskDead | Lasting::DiskDeadForAll)
+            // Each new attempt at a start gets its time (docs/reference/faults.md).
+            || self == Lasting::Resource(Defect::Crashes)
+    }
 
     /// Nothing shows this fault before a command meets it. The service may then stay down, but no node is reset.
     fn is_latent(self) -> bool {
@@ -75,6 +97,9 @@ enum Command {
     /// A change that touches no resource.
     Apply,
 }
+
+/// A request, and the node on which a command waits for its answer.
+type Asked = (NodeId, ServiceRequest);
 
 /// The harm of which a command warns beforehand.
 #[derive(Debug, Clone, Copy, Default)]
@@ -93,7 +118,8 @@ impl World {
         self.watch(SETTLED, &mut truth, None);
         let fault = self.services.rng.pick(&Lasting::ALL);
         self.begin_lasting(fault);
-        let delay = NOTICED + self.services.rng.magnitude(MS, 60 * S);
+        let earliest = if fault.is_of_network() { SPLIT_NOTICED } else { NOTICED };
+        let delay = earliest.max(NOTICED + self.services.rng.magnitude(MS, 60 * S));
         self.watch(delay, &mut truth, None);
 
         let (mut control, mut control_truth) = (self.clone(), truth.clone());
@@ -101,7 +127,7 @@ impl World {
         self.log(|| format!("*** {command:?}"));
         let mut preview = self.preview(command);
         let request = self.type_command(command);
-        self.watch(WATCHED, &mut truth, request);
+        let unanswered = self.watch(WATCHED, &mut truth, request);
         control.watch(WATCHED, &mut control_truth, None);
         if control.checker.violation.is_some() {
             return control.finish();
@@ -113,6 +139,11 @@ impl World {
         }
         if let Some(harm) = self.harm_beside(&control, preview).or(paged) {
             self.checker.fail("HARM", self.now, format!("{harm}, after {command:?} beside {fault:?}"));
+        }
+        let is_leaving = matches!(command, Command::Leave(node) if self.is_leaving(node));
+        let waits = unanswered.is_some_and(|(by, _)| self.has_quorum(by));
+        if is_leaving || (waits && !fault.may_delay()) {
+            self.checker.fail("TRUTH", self.now, format!("{command:?} gets no answer beside {fault:?}"));
         }
         self.finish()
     }
@@ -138,7 +169,8 @@ impl World {
     }
 
     /// Lets time pass under the eyes of `truth`. `waiting`: the request of a command that waits for its answer.
-    fn watch(&mut self, length: Micros, truth: &mut Truth, mut waiting: Option<(NodeId, ServiceRequest)>) {
+    /// It is returned if none has come.
+    fn watch(&mut self, length: Micros, truth: &mut Truth, mut waiting: Option<Asked>) -> Option<Asked> {
         for poll in 0..length / POLL {
             self.run_to(self.now + POLL);
             if poll % (S / POLL) == 0 {
@@ -151,6 +183,7 @@ impl World {
                 waiting = None;
             }
         }
+        waiting
     }
 
     /// In one of three worlds that can do without it, the last node is off.
@@ -173,6 +206,7 @@ impl World {
         let Some(node) = self.draw_running_node() else { return };
         let (all, disk) = (self.settings.nodes, self.services.rng.below(self.options.data_disks.into()) as usize);
         self.log(|| format!("*** {fault:?} ({node}, disk {disk})"));
+        let others: Vec<NodeId> = all.iter().filter(|other| *other != node).collect();
         match fault {
             Lasting::Nothing => {}
             Lasting::Off => self.power_off(node),
@@ -185,6 +219,9 @@ impl World {
             Lasting::DiskDeadForAll => all.iter().for_each(|node| self.unplug_disk(node, disk, true)),
             Lasting::DiskBlip => self.unmap_disk(disk, self.now + 2 * S),
             Lasting::QdiskDeadForAll => all.iter().for_each(|node| self.unplug_qdisk(node, true)),
+            Lasting::CutOff => self.cut(&[node], &others, true),
+            Lasting::Unheard => others.iter().for_each(|other| self.cut_one_way(node, *other, true)),
+            Lasting::NetworkDead => self.cut_network(0, true),
             Lasting::Resource(defect) => {
                 let nodes = self.services.rng.pick(&[NodeSet::of(node), all]);
                 let fits = |it: &u32| !is_required(*it) && (defect != Defect::NoLink || is_endpoint(*it));
@@ -232,15 +269,16 @@ impl World {
         let Some((status, overview)) = self.status_of(by).zip(core.and_then(|core| core.service_overview())) else {
             return preview;
         };
-        for service in ServiceStatus::all(&status, &overview).filter(|it| it.holders().contains(node)) {
-            preview.down.set(service.index(), service.next().is_none());
-            preview.names_a_fence |= service.tainted().contains(node);
+        for service in ServiceStatus::all(&status, &overview) {
+            let is_held = service.holders().contains(node);
+            preview.down.set(service.index(), (is_held && service.next().is_none()) || service.waits_only_for(node));
+            preview.names_a_fence |= is_held && service.tainted().contains(node);
         }
         preview
     }
 
     /// Returns the request whose answer the command waits for.
-    fn type_command(&mut self, command: Command) -> Option<(NodeId, ServiceRequest)> {
+    fn type_command(&mut self, command: Command) -> Option<Asked> {
         match command {
             Command::Request(by, request) => {
                 let request = self.machines[by.index()].node.as_ref()?.may_request(request).ok()?;

@@ -24,10 +24,10 @@ const GRACE: Micros = 120 * S;
 /// A node knows by then that a service works: a round of checks, and the spreading of the news.
 const WELL_WITHIN: Micros = 10 * S;
 
-/// Whether a service serves clients, and since when that is so.
+/// Where a service serves clients, and since when that is so. A move can begin and end between two looks.
 #[derive(Debug, Clone, Copy)]
 struct Spell {
-    serves: bool,
+    servers: NodeSet,
     since: Micros,
 }
 
@@ -78,9 +78,9 @@ impl World {
     /// Takes a look at the health of each node, as its agent does once a second.
     pub(super) fn judge_health(&mut self, truth: &mut Truth) {
         for (index, spec) in self.settings.services.iter().enumerate() {
-            let now = Spell { serves: !self.servers_of(spec).is_empty(), since: self.now };
+            let now = Spell { servers: self.servers_of(spec), since: self.now };
             let spell = truth.spells.entry(index).or_insert(now);
-            if spell.serves != now.serves {
+            if spell.servers != now.servers {
                 *spell = now;
             }
         }
@@ -109,26 +109,28 @@ impl World {
         for service in ServiceStatus::all(&status, services.as_ref()?) {
             let index = service.index();
             let spell = truth.spells[&index];
+            let serves = !spell.servers.is_empty();
             let known_for = self.now - spell.since.max(*joined);
             let is_wanted = !service.has(Flags::STOPPED | Flags::FROZEN);
             // Without quorum a node is critical anyway, and knows only of itself.
             if !is_wanted || !status.quorate {
                 continue;
             }
-            if !spell.serves && known_for > KNOWN_WITHIN && service.condition() == Condition::Running {
+            if !serves && known_for > KNOWN_WITHIN && service.condition() == Condition::Running {
                 return Some(format!("shows service {index} as running, {} s after its end", known_for / S));
             }
-            if !spell.serves && known_for > KNOWN_WITHIN + GRACE && severity != Severity::Critical {
+            if !serves && known_for > KNOWN_WITHIN + GRACE && severity != Severity::Critical {
                 return Some(format!(
                     "is {}, and service {index} has been down for {} s",
                     severity.verdict(),
                     known_for / S
                 ));
             }
-            // A service that may use a dead disk is not checked, even if it uses another one just now.
+            // A service that may use a dead disk is not checked, even if it uses another one just now. Nor can a node
+            // know what a silent owner does.
+            let can_know = !matches!(service.condition(), Condition::Unchecked | Condition::Silent);
             let is_called_down = lasting.has(Trouble::ServiceDown.after(0).of_service(index));
-            if spell.serves && known_for > WELL_WITHIN && is_called_down && service.condition() != Condition::Unchecked
-            {
+            if serves && known_for > WELL_WITHIN && is_called_down && can_know {
                 return Some(format!("says that service {index} is down, which has served for {} s", known_for / S));
             }
         }
@@ -168,7 +170,14 @@ impl World {
                 _ => !self.servers_of(spec).is_empty(),
             }
         });
-        if is_reached != (answer == Progress::Done) {
+        // A service that may use a dead disk of its node cannot stay there, even if it still serves clients.
+        let is_doomed = |spec: &ServiceSpec| {
+            let mut disks = self.disks.iter().enumerate().filter(|(index, _)| spec.disks.contains(*index));
+            disks.any(|(_, disk)| self.servers_of(spec).iter().any(|node| disk.paths[node.index()].unplugged))
+        };
+        let may_fail = !matches!(request.verb, Verb::Drain | Verb::Stop) && specs().any(is_doomed);
+        let is_true = if answer == Progress::Done { is_reached } else { !is_reached || may_fail };
+        if !is_true {
             self.checker.fail("TRUTH", self.now, format!("{request:?} is answered with {answer:?}"));
         }
     }
