@@ -289,8 +289,9 @@ impl Hooks {
             if now_ms < hook.retry_ms || !(is_news || may_owe_an_all_clear) {
                 continue;
             }
-            // An all-clear would be premature.
-            if lasting == Subjects::NONE && has_critical_reason(snapshot) {
+            // An all-clear would be premature. In a new agent, even a fault that has paged before is pending again.
+            let least = if hook.is_new { Severity::Degraded } else { Severity::Critical };
+            if lasting == Subjects::NONE && has_reason(snapshot, least) {
                 continue;
             }
             hook.told = Some(lasting);
@@ -441,9 +442,9 @@ impl Runner {
 }
 
 /// Is there a critical reason, even a pending one?
-fn has_critical_reason(snapshot: &Snapshot<'_>) -> bool {
+fn has_reason(snapshot: &Snapshot<'_>, least: Severity) -> bool {
     let mut is_found = false;
-    assess(&facts(snapshot), &mut |reason| is_found |= reason.trouble.severity() == Severity::Critical);
+    assess(&facts(snapshot), &mut |reason| is_found |= reason.trouble.severity() >= least);
     is_found
 }
 
