@@ -185,6 +185,13 @@ fn of_node(drain: bool, node: NodeId, snapshot: &Snapshot<'_>, out: &mut dyn Wri
             return Ok(progress.into());
         }
     }
+    let has_failed =
+        |row: &Row<'_>| row.is_enabled() && row.condition() != Condition::Running && !row.failed_on().is_empty();
+    if let Some(row) = rows(snapshot).find(|row| drain && has_failed(row)) {
+        describe(Failed, &row, None, out)?;
+        writeln!(out, "{name} stays drained until `undrain {name}`.")?;
+        return Ok(Failed.into());
+    }
     writeln!(out, "{name} {}.", if drain { "is drained, and runs no service" } else { "may run services again" })?;
     rows(snapshot).try_for_each(|row| match (row.condition(), row.owner()) {
         (Condition::Stopped, _) => Ok(()),

@@ -346,6 +346,15 @@ fn a_command_is_done_only_when_all_members_have_reached_its_goal() {
             Waiting,
         ),
         ("drain", |w| draining(w).is(1, State::Stopped).is(2, State::Running), Done),
+        (
+            "drain",
+            |w| {
+                let failed =
+                    |w: &mut World, id| _ = w.unable(id, REFUSED).and(|w| w.report(id).failure = Some(REFUSED));
+                draining(w).is(1, State::Stopped).and(|w| (2..=5).for_each(|id| failed(w, id)))
+            },
+            Failed,
+        ),
         ("drain", |w| draining(w).stuck(OnStuck::Ask), Failed),
         ("drain", |w| draining(w).agreed(Verb::Freeze, None), Failed),
     ];
