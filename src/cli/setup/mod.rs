@@ -154,8 +154,12 @@ impl SetupCommand {
             let source = Source(fs::read_to_string(SOURCE).map_err(|why| (Exit::Config, format!("{SOURCE}: {why}")))?);
             let mut hosts = Hosts::survey(&self.hosts, plan).map_err(|why| (Exit::No, why))?;
             hosts.add_nodes(&self.hosts, &cluster, &source, plan);
-            let idle = removal::check(&self.is_off.join(","), &hosts.surveys, &cluster, &source, plan);
-            self.is_off.extend(idle);
+            // A stale file is refused later. It lacks the nodes that were added since, and removes none.
+            let is_ahead = |machine: &Survey| machine.running().is_some_and(|it| it.active.version > cluster.version);
+            if !(config::version::is_in(&source.0) && hosts.surveys.iter().any(is_ahead)) {
+                let idle = removal::check(&self.is_off.join(","), &hosts.surveys, &cluster, &source, plan);
+                self.is_off.extend(idle);
+            }
             return Ok((Origin::File(source.0), hosts));
         }
         if self.hosts.is_empty() && self.asks() {

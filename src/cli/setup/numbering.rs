@@ -71,8 +71,9 @@ fn refuse_newer(nodes: &[&Survey], own: u32, plan: &mut Plan) {
         let theirs = installed_version(machine).max(active).max(of_source);
         if theirs > own {
             plan.refuse(format!(
-                "{} has version {theirs} of the configuration, and {SOURCE} here only version {own}. Copy the newer \
-                 file here, and make your change in it. {STALE_HINT}.",
+                "{} has version {theirs} of the configuration, and {SOURCE} here only version {own}. Run `quorate \
+                 setup` on the node where that version was written, after a look at its changes, or copy that file \
+                 here and make your change in it. {STALE_HINT}.",
                 machine.name()
             ));
         }

@@ -217,7 +217,7 @@ pub fn how_to_install(snapshot: &Snapshot<'_>) -> &'static str {
     if snapshot.agent.is_init {
         return "Give each node a new image, and then run `dismiss` there, or reboot it";
     }
-    "Run `quorate setup` with that configuration, or compile it to the file that each agent starts with"
+    "Run `quorate setup` on the node where the change was made, or compile it to the file that each agent starts with"
 }
 
 /// The way to put the settings into effect that an agent takes only at its start.
