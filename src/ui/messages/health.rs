@@ -132,6 +132,13 @@ pub fn advise(snapshot: &Snapshot<'_>, reason: Reason, emit: Emit<'_>) -> fmt::R
             "{}. Before the disk is used again, clear it as docs/guide/disks.md describes. Then run `quorate dismiss`",
             fmt::from_fn(|f| clause(snapshot, reason, f))
         )),
+        Trouble::ServiceFault
+            if let Some(row) = reason.service.and_then(|index| rows(snapshot).nth(index))
+                && row.failed_on().is_empty() =>
+        {
+            let clause = fmt::from_fn(|f| clause(snapshot, reason, f));
+            emit(format_args!("{clause}; see `events`. After the fix, run `quorate service start {}`", row.name()))
+        }
         Trouble::Bug => emit(format_args!(
             "the agent could not finish a decision ({}). This is a bug that may delay a fence, but puts no data at \
              risk. Please report it with `events`, then `quorate dismiss`",
