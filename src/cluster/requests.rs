@@ -115,6 +115,6 @@ pub struct LastingAlarms {
     pub unfinished_steps: u32,
     /// The nodes whose keys have come back after they were fenced. They may have written.
     pub returned_keys: NodeSet,
-    /// The removed data disks from which this node could not take its key.
+    /// The removed data disks that have kept the key of this node, or of a former member.
     pub keys_left: DiskSet,
 }

@@ -7,6 +7,7 @@ use crate::cluster::event::{Action, Op, SelfFence};
 use crate::cluster::policy::election;
 use crate::cluster::rules::proof::Commands;
 use crate::cluster::rules::{commands, disk_changes, exclusion, flags, quorum, register, returned_keys};
+use crate::cluster::state::State;
 use crate::cluster::state::disks::{Consequence, SHARED_DISK};
 use crate::cluster::state::qdisk::{Cycle, Own, Written};
 use crate::cluster::step::Step;
@@ -19,7 +20,8 @@ impl Node {
 
     /// Sends the next command to each idle data disk. `proof`: those that the proof of a view needs.
     pub(super) fn poll_data_disks(&mut self, proof: &Commands, step: &mut Step<'_>) {
-        let keys_left = self.state.disks.forget_finished(&self.cx);
+        let State { disks, member, .. } = &mut self.state;
+        let keys_left = disks.forget_finished(&self.cx, member.joined(&self.cx));
         // A disk that is added under that index tells of its keys by itself.
         self.alarms.keys_left = self.alarms.keys_left.union(keys_left).without(self.state.disks.indices());
         for index in self.state.disks.indices().iter() {

@@ -52,10 +52,10 @@ pub fn clause(snapshot: &Snapshot<'_>, reason: Reason, f: &mut Formatter<'_>) ->
         Trouble::DiskChange => match status.disk(reason.index()).map(|disk| disk.role) {
             Some(DiskRole::Pending) => write!(f, "{disk} is not in use yet"),
             Some(DiskRole::Dropped) => write!(f, "{disk} was given up"),
-            Some(DiskRole::Removed) => write!(f, "{disk} was removed, and still has this node's key"),
+            Some(DiskRole::Removed) => write!(f, "{disk} was removed, and still has a key"),
             _ => write!(f, "{disk} cannot go yet"),
         },
-        Trouble::KeyLeft => write!(f, "this node could not take its key from the removed {disk}"),
+        Trouble::KeyLeft => write!(f, "a key was left on the removed {disk}"),
         Trouble::Mount if let Some((_, mount)) = snapshot.missing_mounts().find(|it| it.0 == reason.index()) => {
             write!(f, "{} is not mounted", mount.directory)
         }

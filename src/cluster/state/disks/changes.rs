@@ -1,7 +1,7 @@
 //! The disks follow the configuration and the view. `rules::disk_changes` decides when these may change.
 
 use super::{Consequence, DataDisk, Disks, drain};
-use crate::base::{DiskSet, View};
+use crate::base::{DiskSet, NodeId, View};
 use crate::cluster::cx::Cx;
 use crate::cluster::event::{Op, SelfFence};
 use crate::cluster::status::DiskRole;
@@ -78,12 +78,24 @@ impl Disks {
         self.changes.has_forgotten_fault || self.in_any_role().iter().any(DataDisk::has_failed)
     }
 
-    /// Forgets the disks that are not configured, and on which nothing is left to do. Returns the removed ones whose
-    /// last read has listed this node's key.
-    pub fn forget_finished(&mut self, cx: &Cx) -> DiskSet {
-        let over = self.those(|disk| cx.settings.data_disks.0[usize::from(disk.index())] == 0 && disk.is_finished(cx));
-        let keeps_key = |index: &usize| self[*index].role() == DiskRole::Removed && self[*index].lists(cx.own_key());
-        let with_key = over.iter().filter(keeps_key).collect();
+    /// Forgets the disks that are not configured, and on which nothing is left to do. Returns the removed ones that
+    /// keep a key which nobody will take back. `view`: the one of which this node is a member.
+    pub fn forget_finished(&mut self, cx: &Cx, view: Option<&View>) -> DiskSet {
+        let is_member = |(node, incarnation)| view.is_none_or(|view| view.has_member(node, incarnation));
+        // The holder keeps its key while a node is missing. If the holder fails meanwhile, the others must tell.
+        let holder_waits = |disk: &DataDisk| {
+            let holder = disk.reservation().and_then(|held| held.key.owner(cx.settings.cluster));
+            let is_incomplete = view.is_some_and(|view| view.members != cx.settings.nodes);
+            let is_held = holder.is_some_and(|holder| holder.0 != cx.me() && is_member(holder));
+            disk.was_removed_after_use() && !disk.is_failing() && is_incomplete && is_held
+        };
+        let is_gone = |disk: &DataDisk| cx.settings.data_disks.0[usize::from(disk.index())] == 0;
+        let over = self.those(|disk| is_gone(disk) && disk.is_finished(cx) && !holder_waits(disk));
+        let keeps_key = |disk: &DataDisk| {
+            let is_left = |owner: (NodeId, _)| owner.0 == cx.me() || !is_member(owner);
+            disk.was_removed_after_use() && disk.owners(cx.settings.cluster).any(is_left)
+        };
+        let with_key = self.those(keeps_key).intersection(over);
         over.iter().for_each(|index| self.forget(index));
         with_key
     }

@@ -464,3 +464,15 @@ pub(super) fn g5_disk_fault_needs_a_reboot() {
     restart(&mut world, others[0]);
     assert_eq!(world.counters.boots, 4);
 }
+
+/// The holder waits for a missing node, and dies. Nobody takes its key any more, and the others tell of that.
+pub(super) fn g2_key_of_a_holder_that_dies_is_told() {
+    let (mut world, holder, others) = all_in(with_a_spare(2));
+    world.power_off(others[0]);
+    reach(&mut world, "fenced", |world| world.all_in(all_but(others[0])));
+    world.apply_disks(holder, &[0]);
+    reach(&mut world, "only the holder is left", |world| world.keys(1) == [world.key_of(holder)]);
+    wait(&mut world, 5 * S);
+    world.power_off(holder);
+    assert!(world.troubles_after(others[1], 20 * S).contains(quorate::health::Trouble::KeyLeft));
+}

@@ -492,6 +492,7 @@ macro_rules! each_directed_scenario {
             s4_last_node_without_a_network_is_replaced,
             s8_change_without_a_place_is_foreseen,
             s11_new_check_stops_no_service,
+            g2_key_of_a_holder_that_dies_is_told,
         }
     };
 }

@@ -103,6 +103,11 @@ impl DataDisk {
         self.trial.is_final |= self.role == DiskRole::Pending && works && !self.has_earlier_key(own);
     }
 
+    /// Was it removed after this node had registered there? Any other may be an active disk under a second name.
+    pub fn was_removed_after_use(&self) -> bool {
+        self.role == DiskRole::Removed && (self.own.was_registered || self.trial.unregister_op.is_some())
+    }
+
     /// Is nothing left to do on a disk that is no longer configured? One that keeps failing keeps this node's key.
     pub fn is_finished(&self, cx: &Cx) -> bool {
         if !self.is_idle() {
