@@ -78,8 +78,6 @@ impl Lasting {
     /// The result of a command can still come when this fault ends, so the command may wait until its timeout.
     fn may_delay(self) -> bool {
         matches!(self, Lasting::Paused | Lasting::DiesInPause | Lasting::DiskDead | Lasting::DiskDeadForAll)
-            // Each new attempt at a start gets its time (docs/reference/faults.md).
-            || self == Lasting::Resource(Defect::Crashes)
     }
 
     /// Nothing shows this fault before a command meets it. The service may then stay down, but no node is reset.
