@@ -290,7 +290,7 @@ def add_node(lab, page):
     page.click("Add node")
     page.fill("Machine", "node4")
     page.click("Show the plan", "Add node")
-    page.finish("Finished with warnings")
+    page.finish()
     page.click("Overview")
     healthy(page, nodes=4)
 

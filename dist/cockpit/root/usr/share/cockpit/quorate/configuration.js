@@ -43,7 +43,7 @@ function nodes(file, cluster) {
     const rows = all(file.tables, "node").map((node, index) => {
         const name = node.name;
         return [name, node.id, list(node.addresses), node.votes ?? 1, [
-            rowButton("Edit", name, () => editNode(name, file, index, cluster)),
+            rowButton("Edit", name, () => editNode(name, file, index)),
             rowButton("Remove", name, () => removeNode(name, file, index, cluster)),
         ]];
     });

@@ -113,17 +113,9 @@ export function removeDisk(name, file, index) {
     });
 }
 
-/** The default votes of a quorum disk follow those of the nodes, but it keeps the votes that it was formatted with. */
-function pinVotes(tables, qdisk) {
-    if (qdisk && tables.qdisk) tables.qdisk.votes = qdisk.votes;
-}
-
-export function editNode(name, file, index, { qdisk }) {
+export function editNode(name, file, index) {
     const { element, write } = form(FIELDS.node, file.tables.node[index]);
-    change(`Edit ${name}`, file, element, tables => {
-        pinVotes(tables, qdisk);
-        write(tables.node[index]);
-    });
+    change(`Edit ${name}`, file, element, tables => write(tables.node[index]));
 }
 
 export function removeNode(name, file, index, { nodes, qdisk }) {
@@ -133,12 +125,10 @@ export function removeNode(name, file, index, { nodes, qdisk }) {
         h("p", `Let ${name} leave the cluster first. Keep it off afterwards, or purge quorate from it.`),
         field("Its machine", machine, "Setup checks that a running machine no longer uses the shared disks. "
             + "A machine that is only paused or cut off is not switched off."),
-        qdisk && field("Votes of each remaining node", votes,
-            `Together they need more than the quorum disk's ${qdisk.votes}.`),
+        qdisk && field("Votes of each remaining node", votes, "A single node needs two votes beside a quorum disk."),
     ], tables => {
         if (nodes.some(node => node.name === name && node.member)) throw new Error(`${name} is still a member.`);
         tables.node.splice(index, 1);
-        pinVotes(tables, qdisk);
         if (votes.value) tables.node.forEach(node => node.votes = Number(votes.value));
         for (const service of all(tables, "service")) {
             service.nodes = service.nodes?.filter(node => node !== name);
