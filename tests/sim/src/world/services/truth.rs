@@ -146,7 +146,10 @@ impl World {
     pub fn answer_to(&self, by: NodeId, request: ServiceRequest) -> Option<Progress> {
         let (core, status) = (self.machines[by.index()].node.as_ref()?, self.status_of(by)?);
         let overview = core.service_overview()?;
-        let is_carried_out = overview.view.directives.last.is_some_and(|last| (last.by, last.request) == (by, request));
+        // The coordinator follows a move whose stop has failed with a pin.
+        let is_pin = |it: ServiceRequest| (it.verb, it.service) == (Verb::Pin, request.service);
+        let last = overview.view.directives.last;
+        let is_carried_out = last.is_some_and(|last| (last.by, last.request) == (by, request) || is_pin(last.request));
         if !is_carried_out || !progress::all_know(&status, &overview) {
             return Some(Progress::Waiting);
         }
