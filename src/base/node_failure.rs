@@ -54,6 +54,9 @@ impl NodeFailure {
 
     /// The time of the restart, if no peer has told of an eviction. So it is when all nodes have failed.
     pub fn unseen_restart_s(&self) -> Option<u32> {
-        self.restart_s.filter(|_| self.eviction.is_none())
+        if self.eviction.is_some() {
+            return None;
+        }
+        self.restart_s
     }
 }

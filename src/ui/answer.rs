@@ -200,7 +200,9 @@ fn stored(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
     let Snapshot { status, agent, .. } = *snapshot;
     let mut is_on_disk = false;
     // A node that is no member has only caught up.
-    if let Some(qdisk) = status.qdisk.filter(|_| status.gate_open.is_some()) {
+    if status.gate_open.is_some()
+        && let Some(qdisk) = status.qdisk
+    {
         // The copy is of use only if a slot names it. A view that holds the disk is in a slot before it is active.
         let is_named = |since_ms: u64| {
             status.view.as_ref().is_some_and(|(view, _)| view.holds_qdisk)

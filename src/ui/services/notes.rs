@@ -89,8 +89,11 @@ fn warnings(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
 
 /// Rule S12: the warning of a standby and its remedy, if it has one.
 pub fn standby_warning<'a>(row: &Row<'a>, node: NodeId) -> Option<impl fmt::Display + use<'a>> {
+    if row.holders().contains(node) {
+        return None;
+    }
     let (snapshot, id) = (row.snapshot, row.service.id());
-    let failure = row.report(node).warning.filter(|_| !row.holders().contains(node))?;
+    let failure = row.report(node).warning?;
     Some(fmt::from_fn(move |f| write!(f, "{}; {}", warning(snapshot, id, failure), remedy(snapshot, id, failure))))
 }
 
