@@ -52,7 +52,7 @@ impl NodeFailure {
         told_s.or(self.restart_s).unwrap_or(0)
     }
 
-    /// The time of the restart, if no peer has told of an eviction. So it is when all nodes have failed.
+    /// The time of the restart, if no peer has told of an eviction. That is the case after a failure of all nodes.
     pub fn unseen_restart_s(&self) -> Option<u32> {
         if self.eviction.is_some() {
             return None;

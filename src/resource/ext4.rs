@@ -64,7 +64,8 @@ impl Superblock {
         Superblock::read_at(path, 0)
     }
 
-    /// The same for a file system that begins at this offset in bytes. Only its own fields are valid then.
+    /// Reads the superblock of a file system that begins at this offset in bytes. Methods that read further blocks
+    /// do not know the offset.
     pub fn read_at(path: &Path, start: u64) -> Option<Superblock> {
         let block = read_block(path, start + SUPERBLOCK_AT)?;
         (u16::from_le_bytes(field(&block, MAGIC_AT)) == MAGIC).then_some(Superblock(block))

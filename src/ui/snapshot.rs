@@ -89,7 +89,7 @@ pub struct AgentInfo<'a> {
     pub disks: &'a [DiskInfo],
     /// A configuration that this node refused recently, and why.
     pub refused_config: Option<(ConfigStamp, &'a str)>,
-    /// What is left to do for the active configuration.
+    /// The remaining work for the active configuration.
     pub config: ConfigInfo,
     /// The hooks of this agent.
     pub hooks: HooksInfo,
@@ -205,7 +205,7 @@ impl Display for Leaving {
     }
 }
 
-/// What is left to do for the active configuration on one node.
+/// The remaining work for the active configuration on one node: its installation, a restart, and its copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ConfigInfo {
     /// The node's compiled file has another one. Of an image, the agent knows only the one that it has booted with.

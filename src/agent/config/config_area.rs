@@ -136,7 +136,7 @@ impl ConfigArea {
         }
     }
 
-    /// What this node knows of the copy of the active configuration.
+    /// The state of the active configuration's copy on the quorum disk, as far as this node has written it.
     pub fn copy(&self, node: &Node) -> DiskCopy {
         let is_current = |view: &View| (view.config, view.qdisk_uuid) == (self.kept.0, self.disk);
         if node.followed().is_some_and(|(view, _)| is_current(view)) { self.copy } else { DiskCopy::Unknown }

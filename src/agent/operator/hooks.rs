@@ -60,7 +60,7 @@ struct Notification {
     text: Text,
     /// The program runs only if an earlier agent has left a page open.
     is_only_for_open_page: bool,
-    /// It is a test alarm.
+    /// True for the alarm of `test-alarm`.
     is_test: bool,
 }
 
@@ -441,7 +441,7 @@ impl Runner {
     }
 }
 
-/// Is there a critical reason, even a pending one?
+/// Is there a reason of at least this severity, even a pending one?
 fn has_reason(snapshot: &Snapshot<'_>, least: Severity) -> bool {
     let mut is_found = false;
     assess(&facts(snapshot), &mut |reason| is_found |= reason.trouble.severity() >= least);

@@ -13,7 +13,7 @@ pub struct Loss {
     pub service: ServiceId,
     /// The node that would stop it.
     pub owner: NodeId,
-    /// What would keep it from starting again.
+    /// The reason why the service could not start again.
     pub why: NoPlace,
 }
 
@@ -50,7 +50,7 @@ impl Overview<'_> {
         self.specs[service].is_unchanged(new) && new.rank(owner).is_some()
     }
 
-    /// What keeps the service from starting, on whichever node.
+    /// A reason that keeps the service from starting on every node.
     fn held_up(&self, service: usize, owner: NodeId, new: &ServiceSpec, next: &[ServiceSpec]) -> Option<NoPlace> {
         let is_barred = |node: &NodeId| new.rank(*node).is_none() || self.view.directives.drained.contains(*node);
         if let Some(node) = self.tainted(service).iter().find(is_barred) {

@@ -21,7 +21,7 @@ use crate::world::World;
 const SETTLED: Micros = 30 * S;
 /// The cluster knows of the fault by then. A command cannot allow for one that comes later.
 const NOTICED: Micros = 8 * S;
-/// The same for a fault of the network, which the sides settle only after a wait.
+/// The cluster has settled a fault of the network by then. The sides of a partition wait before they evict.
 const SPLIT_NOTICED: Micros = 40 * S;
 /// The time after the command. It exceeds the grace time of a service, and that of a leave.
 const WATCHED: Micros = 200 * S;
