@@ -5,6 +5,8 @@ use std::process::Command;
 use std::sync::Mutex;
 
 use quorate::agent::operator::hooks::Hooks;
+use quorate::api::Client;
+use quorate::api::report::Status;
 use quorate::base::limits::HOOK_QUEUE_MAX;
 use quorate::base::trace::Entry;
 use quorate::cluster::trace::Trace;
@@ -98,6 +100,26 @@ fn a_page_gets_its_all_clear_after_all_nodes_have_crashed() {
     let _agents = [1, 2, 3].map(|node| lab.start(node));
     wait_event(&lab, 1, paged, "ok");
     assert_eq!((paged, events(&lab, 3)), (1, Vec::new()), "a boot without an open page runs no hook");
+}
+
+#[test]
+fn a_restarted_agent_sends_no_all_clear_while_the_node_is_still_missing() {
+    let lab = lab("hooks-early-all-clear", 3, pager);
+    let mut agents = [1, 2, 3].map(|node| lab.start(node));
+    wait_until("node 3 has joined", || lab.quorate(3, &["gate"]).0 == Some(0));
+    agents[2].child.kill().unwrap();
+    let paged = wait_event(&lab, 1, 0, "degraded");
+    agents[0].wait_line("health done in");
+    drop(agents);
+    let _agents = [1, 2].map(|node| lab.start(node));
+    wait_until("node 1 has joined", || lab.quorate(1, &["gate"]).0 == Some(0));
+    // The agent looks at its health once a second.
+    let uptime_ms = || Client::new(Some(&lab.socket(1))).report::<Status>().unwrap().uptime_ms;
+    let joined_ms = uptime_ms();
+    wait_until("the agent has looked three times", || uptime_ms() > joined_ms + 3_000);
+    assert!(events(&lab, 1).iter().all(|event| event != "ok"), "{:?}", events(&lab, 1));
+    let _third = lab.start(3);
+    wait_event(&lab, 1, paged, "ok");
 }
 
 #[test]
