@@ -6,6 +6,7 @@ use quorate::base::service::Operation::{Probe, Start, Stop};
 use quorate::cluster::leaving::Manner;
 use quorate::cluster::services::NoPlace;
 use quorate::cluster::services::spec::ServiceSpec;
+use quorate::cluster::status::Stage;
 use quorate::cluster::status::progress::Progress;
 use quorate::config::TIMING;
 use quorate::health::Trouble;
@@ -130,7 +131,7 @@ pub(super) fn s6_leave_asks_again_when_the_workload_has_stopped() {
         assert!(world.type_leave(node(2), Manner::IfHarmless, false));
         wait(&mut world, 500 * MS);
         world.power_off(node(1));
-        reach(&mut world, "the leave has ended", |world| !world.is_leaving(node(2)));
+        assert!(world.run_until_exactly(30 * S, |world| !world.is_leaving(node(2))), "the leave goes on");
         assert_eq!(world.counters.left + world.counters.left_without_consent, 0);
         arrives(&mut world, 2);
     }
@@ -202,6 +203,10 @@ pub(super) fn i8_node_that_misses_large_frames_does_not_lead() {
     world.report_large_frames(deaf, true);
     wait(&mut world, 3 * S);
     world.power_off(leader);
+    let mut race = world.clone();
+    [deaf, healthy].into_iter().for_each(|it| race.pause_before(it, prepares));
+    reach(&mut race, "a node begins a term", |world| world.is_paused(deaf) || world.is_paused(healthy));
+    assert!(race.is_paused(healthy), "the deaf node has the first turn");
     wait(&mut world, 40 * S);
     assert_eq!(led_by(&world, healthy).and_then(|view| view.coordinator()), Some(healthy));
 }
@@ -422,4 +427,16 @@ pub(super) fn s11_new_check_stops_no_service() {
     world.add_defect(fails, set(&[2]), DAEMON, 40 * S);
     wait(&mut world, 40 * S);
     assert!(times(&world, Start, DAEMON).len() > 1);
+}
+
+/// S6: a node asks to leave only when the others have shown that they know of its intent.
+pub(super) fn s6_leave_waits_for_the_echo_of_its_intent() {
+    let (mut world, leader, others) = all_in(Options { timing: TIMING, ..Options::calm(3, false) });
+    let has_asked = |world: &World| world.status_of(others[0]).is_none_or(|status| status.stage != Stage::Active);
+    wait(&mut world, 3 * S);
+    world.cut_one_way(others[0], leader, true);
+    assert!(world.type_leave(others[0], Manner::IfHarmless, false));
+    assert!(!world.run_until_exactly(S, has_asked), "the coordinator has not heard of the intent");
+    world.cut_one_way(others[0], leader, false);
+    reach(&mut world, "the node has left", |world| world.counters.left == 1);
 }

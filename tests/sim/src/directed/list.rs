@@ -493,6 +493,7 @@ macro_rules! each_directed_scenario {
             s8_change_without_a_place_is_foreseen,
             s11_new_check_stops_no_service,
             g2_key_of_a_holder_that_dies_is_told,
+            s6_leave_waits_for_the_echo_of_its_intent,
         }
     };
 }
