@@ -11,6 +11,7 @@ use quorate::cluster::event::Op;
 use super::machine::{Input, Lockspace, Machine, Power};
 use super::{Due, World, node_id};
 use crate::check::{IncarnationId, Started};
+use crate::fault::Accident;
 use crate::queue::{MS, Micros, S};
 
 /// The interval at which an agent rescans its kernel's lockspaces, in case a uevent was lost.
@@ -33,6 +34,8 @@ impl World {
         if self.machines[node].power != Power::On || !self.machines[node].gate_open {
             return;
         }
+        // A world and its control must differ in the command alone, and an unmount decides whether a stall is fenced.
+        let may_unmount = self.faults_on && self.options.accident != Some(Accident::Command);
         for name in self.lockspace_names() {
             let (dice, received) = (self.locks_rng.below(10), self.locks_rng.below(20) > 0);
             let instance = self.ticket();
@@ -45,7 +48,7 @@ impl World {
                     lockspaces.insert(name, lockspace);
                     Input::LockspaceOnline(name)
                 }
-                Some(lockspace) if lockspace.entered && !lockspace.leaving && dice == 0 && self.faults_on => {
+                Some(lockspace) if lockspace.entered && !lockspace.leaving && dice == 0 && may_unmount => {
                     lockspace.leaving = true;
                     Input::LockspaceOffline(name)
                 }
