@@ -268,8 +268,11 @@ impl Overview<'_> {
 
     /// The first service on this node from which the service must stay apart.
     pub(super) fn rival(&self, service: usize, node: NodeId) -> Option<usize> {
-        let apart = |one: usize, other| self.specs[one].apart_from.contains(other);
-        self.others_on(service, node).find(|other| apart(service, *other) || apart(*other, service))
+        self.others_on(service, node).find(|other| self.are_rivals(service, *other))
+    }
+
+    fn are_rivals(&self, one: usize, other: usize) -> bool {
+        self.specs[one].apart_from.contains(other) || self.specs[other].apart_from.contains(one)
     }
 
     /// The other services that the node owns or is ordered to run.
@@ -322,6 +325,18 @@ impl Overview<'_> {
         let is_well =
             |node| self.report(service, node).obstacle.is_none() && self.report(service, node).finding.is_none();
         !self.directive(service).flags.contains(Flags::STOPPED) && !self.holders(service).iter().any(is_well)
+    }
+
+    /// Does the service need another node, and would none be left once `leaving` has handed its services to others?
+    pub fn loses_last_place(&self, service: usize, leaving: NodeId) -> bool {
+        let is_frozen = self.directive(service).flags.contains(Flags::FROZEN);
+        if is_frozen || !self.needs_a_place(service) || self.holders(service).contains(leaving) {
+            return false;
+        }
+        let rivals = || self.others_on(service, leaving).filter(|other| self.are_rivals(service, *other));
+        let taken: NodeSet = rivals().filter_map(|rival| self.best(rival)).chain([leaving]).collect();
+        let able: NodeSet = self.view.members.iter().filter(|node| self.obstacle(service, *node).is_none()).collect();
+        !able.is_empty() && able.is_subset(taken)
     }
 
     /// Rule S8: a running service is not stopped for a restart if no node could start it afterwards.

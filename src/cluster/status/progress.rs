@@ -74,11 +74,25 @@ pub fn of_start(service: &ServiceStatus<'_>, target: Option<NodeId>) -> Progress
         Failed
     } else if service.condition() == Condition::Running && service.owner().as_ref().is_some_and(is_target) {
         Done
+    } else if is_in_second_round(service) && !service.nodes_with(|report| report.give_ups == 0).iter().any(may_run) {
+        Failed
     } else if is_in_progress(service, Condition::Stopping) || candidates.iter().filter(is_target).any(may_run) {
         Waiting
     } else {
         Failed
     }
+}
+
+/// Has the service crashed again on a node that has given it up before? Standbys forget their failures, so it may go
+/// from node to node for ever.
+fn is_in_second_round(service: &ServiceStatus<'_>) -> bool {
+    let Some(report) = service.owner().map(|owner| service.report(owner)) else { return false };
+    let others = service.nodes_with(|other| other.give_ups > 0 && other.failure.is_none());
+    has_crashed(report) && report.give_ups > 0 && !others.is_empty()
+}
+
+fn has_crashed(report: ServiceReport) -> bool {
+    report.failure.is_some_and(|failure| failure.operation == Operation::Check)
 }
 
 /// Will a node on which the service or its check has failed try again without an operator?
@@ -98,8 +112,7 @@ pub fn is_tried_again(service: &ServiceStatus<'_>) -> bool {
 fn is_in_progress(service: &ServiceStatus<'_>, condition: Condition) -> bool {
     let keeps_crashing = |owner| {
         let report = service.report(owner);
-        let has_crashed = report.failure.is_some_and(|failure| failure.operation == Operation::Check);
-        has_crashed && report.give_ups > 1 && report.obstacle.is_none() && service.order() == Order::Run(owner)
+        has_crashed(report) && report.give_ups > 1 && report.obstacle.is_none() && service.order() == Order::Run(owner)
     };
     service.condition() == condition && !service.owner().is_some_and(keeps_crashing)
 }

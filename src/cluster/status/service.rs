@@ -190,11 +190,9 @@ impl<'a> ServiceStatus<'a> {
         self.current()?.best(self.index)
     }
 
-    /// Does it wait for a start that only this member can give it, as during a fence?
-    pub fn waits_only_for(&self, node: NodeId) -> bool {
-        let Some(overview) = self.current() else { return false };
-        let able: NodeSet = overview.view.members.iter().filter(|it| self.obstacle(*it).is_none()).collect();
-        self.holders().is_empty() && !self.has(Flags::STOPPED | Flags::FROZEN) && able == NodeSet::of(node)
+    /// Does it need another node, as during a fence, and would none be left if this member gave up its services?
+    pub fn loses_last_place_with(&self, node: NodeId) -> bool {
+        self.current().is_some_and(|overview| overview.loses_last_place(self.index, node))
     }
 
     /// Why the node is not reset if it cannot stop it.

@@ -143,9 +143,9 @@ fn warn_of(row: &Row<'_>, node: Option<NodeId>, f: &mut Formatter<'_>) -> fmt::R
 
 /// Writes what becomes of each service of a node that gives them all up. `frozen`: what becomes of a frozen one.
 pub fn evacuation(node: NodeId, frozen: &str, snapshot: &Snapshot<'_>, f: &mut Formatter<'_>) -> fmt::Result {
-    rows(snapshot).filter(|row| row.holders().contains(node) || row.waits_only_for(node)).try_for_each(|row| {
+    rows(snapshot).filter(|row| row.holders().contains(node) || row.loses_last_place_with(node)).try_for_each(|row| {
         let fate = match row.next() {
-            _ if row.holders().is_empty() => "waits for its start, and will STAY DOWN: no other node can run it",
+            _ if !row.holders().contains(node) => "needs a node, and will STAY DOWN: no other node can run it",
             _ if row.has(Flags::FROZEN) => frozen,
             _ if row.has(Flags::STOPPED) || !snapshot.status.quorate => "will be stopped",
             _ if row.tainted().contains(node) => "has had a disk fault, and moves only after a wait or a fence",

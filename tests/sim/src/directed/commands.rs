@@ -440,3 +440,27 @@ pub(super) fn s6_leave_waits_for_the_echo_of_its_intent() {
     world.cut_one_way(others[0], leader, false);
     reach(&mut world, "the node has left", |world| world.counters.left == 1);
 }
+
+/// TRUTH: a command gets its answer although the nodes forget their failures before the daemon comes back to them.
+pub(super) fn truth_move_of_a_wandering_crash_loop_fails() {
+    let mut world = running(&[ServiceSpec { restart_window_ms: 5_000, ..web(&[2, 1, 3]) }]);
+    world.add_defect(Defect::Crashes, set(&[1, 2, 3]), DAEMON, FOREVER);
+    let request = request(Verb::Move, 1);
+    assert!(world.request_service(node(1), request));
+    world.run_until(90 * S, |world| world.answer_to(node(1), request) != Some(Progress::Waiting));
+    assert_eq!(world.answer_to(node(1), request), Some(Progress::Failed));
+}
+
+/// HARM: a leave warns if it sends a service to the last place of a rival whose owner has lost its disk.
+pub(super) fn harm_leave_names_the_rival_that_loses_its_last_place() {
+    use quorate::base::ServiceSet;
+    for (db_nodes, down) in [([1, 3], ServiceSet::of(0)), ([1, 4], ServiceSet::EMPTY)] {
+        let apart = ServiceSpec { apart_from: ServiceSet::of(1), ..web(&[2, 3]) };
+        let mut world = running_in(Options::calm(4, true), &[apart, db(&db_nodes)]);
+        assert_eq!(world.preview_of_leave(node(1)), ServiceSet::EMPTY);
+        world.unplug_disk(node(2), 0, true);
+        reach(&mut world, "the fault is known", |world| world.report_of(node(2), 0).unwrap().obstacle.is_some());
+        wait(&mut world, S);
+        assert_eq!(world.preview_of_leave(node(1)), down);
+    }
+}

@@ -494,6 +494,8 @@ macro_rules! each_directed_scenario {
             s11_new_check_stops_no_service,
             g2_key_of_a_holder_that_dies_is_told,
             s6_leave_waits_for_the_echo_of_its_intent,
+            truth_move_of_a_wandering_crash_loop_fails,
+            harm_leave_names_the_rival_that_loses_its_last_place,
         }
     };
 }

@@ -251,6 +251,11 @@ impl World {
         ])
     }
 
+    /// The services that would stay down after a leave of this node, according to its preview.
+    pub fn preview_of_leave(&self, node: NodeId) -> ServiceSet {
+        self.preview(Command::Leave(node)).down
+    }
+
     /// By the questions that `ui::services::requests::evacuation` asks.
     fn preview(&self, command: Command) -> Preview {
         let mut preview = Preview::default();
@@ -269,7 +274,8 @@ impl World {
         };
         for service in ServiceStatus::all(&status, &overview) {
             let is_held = service.holders().contains(node);
-            preview.down.set(service.index(), (is_held && service.next().is_none()) || service.waits_only_for(node));
+            let has_no_heir = is_held && service.next().is_none();
+            preview.down.set(service.index(), has_no_heir || service.loses_last_place_with(node));
             preview.names_a_fence |= is_held && service.tainted().contains(node);
         }
         preview
