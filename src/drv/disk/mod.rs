@@ -1,6 +1,7 @@
 //! Block devices: reads and writes, reservations by SCSI and NVMe, multipath, and finding a disk by its name.
 
 pub mod block;
+mod census;
 pub(crate) mod claim;
 pub(crate) mod config_area;
 pub mod emu;

@@ -13,6 +13,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustix::fs::OFlags;
 
+use super::census::Census;
 use super::scan;
 use super::sg::SgDisk;
 use super::wwid::{attribute, entries};
@@ -71,11 +72,14 @@ fn check_setup(root: &Path) -> Result<(), String> {
 
 /// All path devices with this WWID, inside the map or not, the oldest first.
 pub fn paths_of(wwid: &str) -> Vec<PathName> {
-    let disks = entries(Path::new("/sys/block")).filter(|disk| attribute(disk, "device/wwid").as_deref() == Some(wwid));
+    static CENSUS: Mutex<Census> = Mutex::new(Census::NONE);
+    let mut census = CENSUS.lock().unwrap_or_else(PoisonError::into_inner);
     let mut paths: Vec<PathName> = Vec::new();
-    for path in disks.filter_map(PathName::of) {
-        paths.insert(paths.partition_point(|other| other.sequence < path.sequence), path);
-    }
+    census.visit(Path::new("/sys/block"), wwid, (event_count(), clock::boottime_ms() / 1000), &mut |disk| {
+        if let Some(path) = PathName::of(disk) {
+            paths.insert(paths.partition_point(|other| other.sequence < path.sequence), path);
+        }
+    });
     paths
 }
 
