@@ -12,6 +12,7 @@ use super::host::early::{self, Starting};
 use super::host::readiness::{DEVICES_WAIT, Obstacle, Readiness};
 use super::host::{memory, watchdog};
 use super::net::cards::Cards;
+use super::net::courier;
 use super::operator::consoles::Consoles;
 use super::operator::logger;
 use super::run::{Agent, Setup};
@@ -356,7 +357,7 @@ fn prepare(way: reset::Way) -> Result<(), CannotStart> {
     reset::prepare(way).map_err(CannotStart::Runtime)?;
     std::panic::set_hook(Box::new(|panic| {
         // A panic is a bug with unknown consequences, so treat it like any other state that cannot be trusted.
-        reset::self_fence(format_args!("{panic}"));
+        reset::self_fence_telling(format_args!("{panic}"), &mut || courier::tell(format_args!("{panic}")));
     }));
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use super::courier::Courier;
 use super::large_frames::LargeFrames;
 use super::mismatches::{Mismatches, Signs};
 use crate::base::limits::{FRAME_BYTES_MAX, NETWORKS_MAX, NODES_MAX};
@@ -174,6 +175,13 @@ impl Peers {
         Contacts { keys: keys.all().clone(), peers: nodes.iter().filter_map(contact).collect() }
     }
 
+    /// A courier that can reach these nodes without this `Peers`.
+    pub fn courier(&self, cluster: &Cluster, incarnation: Incarnation, receivers: NodeSet) -> Courier {
+        let addresses = cluster.node(self.me).map(|node| node.addresses.clone()).unwrap_or_default();
+        let contacts = self.contacts(cluster, receivers);
+        Courier { cluster: self.cluster, me: self.me, incarnation, nonce: self.nonce, addresses, receivers, contacts }
+    }
+
     /// Sends a message to each of these nodes, on every common network.
     pub fn send(&mut self, to: NodeSet, incarnation: Incarnation, message: &Message) {
         for node in to.iter() {
@@ -309,4 +317,24 @@ impl Peers {
 /// The stamp of a configuration, its key and its previous key.
 fn keys_of(cluster: &Cluster) -> (ConfigStamp, Key, Option<Key>) {
     (Settings::from_cluster(cluster).stamp(), Key::new(&cluster.key), cluster.previous_key.as_ref().map(Key::new))
+}
+
+#[cfg(test)]
+impl Peers {
+    /// The first two nodes, after they have heard each other.
+    pub(crate) fn pair(cluster: &Cluster, incarnation: Incarnation, nonce: fn(NodeId) -> Nonce) -> [Peers; 2] {
+        let ids = [0, 1].map(|index| cluster.nodes[index].id);
+        let both: NodeSet = ids.into_iter().collect();
+        let mut pair = ids.map(|node| Peers::bind(cluster, node, nonce(node)).unwrap());
+        let greeting = Message::Greeting { known_incarnation: Incarnation::NONE, seen_ms_ago: None };
+        while pair.iter().any(|peers| both.iter().all(|node| peers.contacts(cluster, both).of(node).is_none())) {
+            for peers in &mut pair {
+                peers.send(both.without(NodeSet::of(peers.me())), incarnation, &greeting);
+                while peers.receive(0, 1).is_some() {
+                    peers.take_ungreeted().into_iter().for_each(|to| peers.greet(0, &to, incarnation, &greeting));
+                }
+            }
+        }
+        pair
+    }
 }

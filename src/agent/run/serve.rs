@@ -7,7 +7,7 @@ use crate::agent::host::system::Host;
 use crate::agent::machine::Machine;
 use crate::agent::operator::Operator;
 use crate::agent::operator::source::Source;
-use crate::base::{Account, NodeFailure, NodeSet, PrKey, Text};
+use crate::base::{Account, Incarnation, NodeFailure, NodeSet, PrKey, Text};
 use crate::cluster::event::Event;
 use crate::cluster::leaving::Leaving;
 use crate::cluster::requests::{DEPARTURES_MAX, Departure, DepartureReason};
@@ -132,6 +132,10 @@ impl Agent {
         let Machine { peers, incarnation, .. } = &mut *self.machine;
         if self.leaving != Leaving::Gone {
             self.gossip.turn(now_ms, news.peers, &mut |to, message| peers.send(to, *incarnation, message));
+        }
+        // Without an incarnation this machine may be a copy, and has no say about the node.
+        if *incarnation != Incarnation::NONE {
+            peers.courier(&self.cluster, *incarnation, news.peers).keep();
         }
     }
 }

@@ -13,7 +13,6 @@ use crate::cluster::plocks::WINDOW;
 use crate::cluster::plocks::report::Fault;
 use crate::config::build::Loopback;
 use crate::drv::dlm::plock::{FL_CLOSE, Info, OP_LOCK, OP_UNLOCK};
-use crate::wire::Message;
 
 const INCARNATION: Incarnation = Incarnation(1);
 const EINTR: i32 = -4;
@@ -73,16 +72,7 @@ fn nonce(node: NodeId) -> Nonce {
 /// Lets both nodes hear each other. Returns each with the orders of a view that the first one coordinates.
 fn meet(cluster: &Cluster) -> [(NodeId, Orders); 2] {
     let (ids, members) = ([0, 1].map(|index| cluster.nodes[index].id), NodeSet(0b11));
-    let mut peers = ids.map(|node| Peers::bind(cluster, node, nonce(node)).unwrap());
-    let greeting = Message::Greeting { known_incarnation: Incarnation::NONE, seen_ms_ago: None };
-    while peers.iter().any(|peers| members.iter().all(|node| peers.contacts(cluster, members).of(node).is_none())) {
-        for peers in &mut peers {
-            peers.send(members.without(NodeSet::of(peers.me())), INCARNATION, &greeting);
-            while peers.receive(0, 1).is_some() {
-                peers.take_ungreeted().into_iter().for_each(|to| peers.greet(0, &to, INCARNATION, &greeting));
-            }
-        }
-    }
+    let peers = Peers::pair(cluster, INCARNATION, nonce);
     let id = ViewId { term: Term { counter: 1, node: Some(ids[0]), incarnation: INCARNATION }, sequence: 1 };
     let view = View { id, members, incarnations: Incarnations([INCARNATION; _]), ..View::of_test() };
     let membership = Membership { incarnation: INCARNATION, view: Some(view), active: true, nodes: 2 };
