@@ -7,6 +7,7 @@ use quorate::base::directives::{ServiceRequest, Verb};
 use quorate::base::service::Operation;
 use quorate::base::{NodeId, NodeSet, ServiceId, ServiceSet};
 use quorate::cluster::leaving::Manner;
+use quorate::cluster::services::ServiceRefused;
 use quorate::cluster::status::progress::Progress;
 use quorate::cluster::status::service::ServiceStatus;
 
@@ -139,11 +140,20 @@ impl World {
             self.checker.fail("HARM", self.now, format!("{harm}, after {command:?} beside {fault:?}"));
         }
         let is_leaving = matches!(command, Command::Leave(node) if self.is_leaving(node));
-        let waits = unanswered.is_some_and(|(by, _)| self.has_quorum(by));
+        let waits = unanswered.is_some_and(|(by, request)| self.has_quorum(by) && !self.has_stopped_here(by, request));
         if is_leaving || (waits && !fault.may_delay()) {
             self.checker.fail("TRUTH", self.now, format!("{command:?} gets no answer beside {fault:?}"));
         }
         self.finish()
+    }
+
+    /// Rule S6: while no view could record a stop, the service stops at once, and the command says so until one can.
+    fn has_stopped_here(&self, by: NodeId, request: ServiceRequest) -> bool {
+        let start = ServiceRequest { verb: Verb::Start, ..request };
+        let core = self.machines[by.index()].node.as_ref();
+        let has_no_view = core.is_some_and(|core| matches!(core.may_request(start), Err(ServiceRefused::Silent(_))));
+        let mut specs = self.settings.services.iter().filter(|spec| spec.id == request.service);
+        request.verb == Verb::Stop && has_no_view && specs.all(|spec| self.servers_of(spec).is_empty())
     }
 
     fn harm_beside(&self, control: &World, preview: Preview) -> Option<String> {
