@@ -5,10 +5,10 @@ use std::fmt;
 use std::net::UdpSocket;
 use std::sync::{Mutex, PoisonError};
 
-use super::peers::Contacts;
+use super::peers::{Contacts, Peers};
 use crate::base::limits::{FRAME_BYTES_MAX, NETWORKS_MAX};
 use crate::base::{ClusterId, Incarnation, NodeFailure, NodeId, NodeSet, Nonce, Text};
-use crate::config::Address;
+use crate::config::{Address, Cluster};
 use crate::drv::os::clock;
 use crate::wire::{Envelope, Message, seal};
 
@@ -19,16 +19,23 @@ static COURIER: Mutex<Option<Courier>> = Mutex::new(None);
 
 /// This node, and the peers that it hears.
 pub struct Courier {
-    pub(super) cluster: ClusterId,
-    pub(super) me: NodeId,
-    pub(super) incarnation: Incarnation,
-    pub(super) nonce: Nonce,
-    pub(super) addresses: heapless::Vec<Address, NETWORKS_MAX>,
-    pub(super) receivers: NodeSet,
-    pub(super) contacts: Contacts,
+    cluster: ClusterId,
+    me: NodeId,
+    incarnation: Incarnation,
+    nonce: Nonce,
+    addresses: heapless::Vec<Address, NETWORKS_MAX>,
+    receivers: NodeSet,
+    contacts: Contacts,
 }
 
 impl Courier {
+    /// A courier that can reach these nodes without `peers`.
+    pub fn new(peers: &Peers, cluster: &Cluster, incarnation: Incarnation, receivers: NodeSet) -> Courier {
+        let (me, contacts) = (peers.me(), peers.contacts(cluster, receivers));
+        let addresses = cluster.node(me).map(|node| node.addresses.clone()).unwrap_or_default();
+        Courier { cluster: peers.cluster, me, incarnation, nonce: peers.nonce, addresses, receivers, contacts }
+    }
+
     /// Replaces the courier that `tell` uses.
     pub fn keep(self) {
         *COURIER.lock().unwrap_or_else(PoisonError::into_inner) = Some(self);
@@ -67,7 +74,6 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use super::*;
-    use crate::agent::net::peers::Peers;
     use crate::config::build::Loopback;
 
     #[test]
@@ -79,7 +85,7 @@ mod tests {
             node.addresses[0].ip = Ipv4Addr::new(127, high, low, node.id.get()).into();
         }
         let [sender, mut receiver] = Peers::pair(&cluster, Incarnation(1), |node| Nonce(node.get().into()));
-        sender.courier(&cluster, Incarnation(1), NodeSet::of(receiver.me())).keep();
+        Courier::new(&sender, &cluster, Incarnation(1), NodeSet::of(receiver.me())).keep();
         tell(format_args!("a bug"));
         let deadline = Instant::now() + Duration::from_secs(30);
         let failure = loop {

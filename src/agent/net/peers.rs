@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 
-use super::courier::Courier;
 use super::large_frames::LargeFrames;
 use super::mismatches::{Mismatches, Signs};
 use crate::base::limits::{FRAME_BYTES_MAX, NETWORKS_MAX, NODES_MAX};
@@ -17,9 +16,9 @@ use crate::wire::{self, Drops, Envelope, Key, Keys, Message, Opened, Sequences, 
 
 /// The sockets of this node, and the state needed to sign and verify frames.
 pub struct Peers {
-    cluster: ClusterId,
+    pub(super) cluster: ClusterId,
     me: NodeId,
-    nonce: Nonce,
+    pub(super) nonce: Nonce,
     verifier: Verifier,
     sequences: Sequences,
     sockets: heapless::Vec<Socket, NETWORKS_MAX>,
@@ -173,13 +172,6 @@ impl Peers {
             })
         };
         Contacts { keys: keys.all().clone(), peers: nodes.iter().filter_map(contact).collect() }
-    }
-
-    /// A courier that can reach these nodes without this `Peers`.
-    pub fn courier(&self, cluster: &Cluster, incarnation: Incarnation, receivers: NodeSet) -> Courier {
-        let addresses = cluster.node(self.me).map(|node| node.addresses.clone()).unwrap_or_default();
-        let contacts = self.contacts(cluster, receivers);
-        Courier { cluster: self.cluster, me: self.me, incarnation, nonce: self.nonce, addresses, receivers, contacts }
     }
 
     /// Sends a message to each of these nodes, on every common network.

@@ -5,6 +5,7 @@ use crate::agent::config::reconfigure::Configs;
 use crate::agent::config::refusal::because;
 use crate::agent::host::system::Host;
 use crate::agent::machine::Machine;
+use crate::agent::net::courier::Courier;
 use crate::agent::operator::Operator;
 use crate::agent::operator::source::Source;
 use crate::base::{Account, Incarnation, NodeFailure, NodeSet, PrKey, Text};
@@ -135,7 +136,7 @@ impl Agent {
         }
         // Without an incarnation this machine may be a copy, and has no say about the node.
         if *incarnation != Incarnation::NONE {
-            peers.courier(&self.cluster, *incarnation, news.peers).keep();
+            Courier::new(peers, &self.cluster, *incarnation, news.peers).keep();
         }
     }
 }
