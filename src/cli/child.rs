@@ -11,6 +11,7 @@ use super::term::finish;
 use super::{fstab, setup};
 use crate::api::report::{Nodes, Services};
 use crate::api::{Client, Exit, Failure};
+use crate::base::ClusterId;
 use crate::config::blob;
 use crate::config::mount::uses_dlm;
 use crate::drv::mount::{self, Report, Wanted};
@@ -32,7 +33,8 @@ pub struct ChildCommand {
     /// registrations; `names` nodes or services, for the shells' completion; `guard-units` CONFIG DIRECTORY and
     /// `mount-units` DIRECTORY, for systemd's generator; `before-mount` DIRECTORY and `before-gfs2-mount` DIRECTORY
     /// OPTIONS, which prints the options, for the helpers of mount(8); `unprotect-mount-points`, for the package's
-    /// removal; or `initiator` and `ports`, which get their commands from `check-disk` and `setup`
+    /// removal; `forget-mounts`, and `own-keys` or `clear-keys` DEVICE CLUSTER-ID, for the end of a node or a cluster;
+    /// or `initiator` and `ports`, which get their commands from `check-disk` and `setup`
     #[argh(positional, greedy)]
     pub args: Vec<String>,
 }
@@ -79,6 +81,10 @@ impl ChildCommand {
             }
             ["ports", ref arguments @ ..] => return setup::serve_ports(arguments),
             ["has-no-keys", device] => return pr::has_no_keys(device.as_ref()),
+            [task @ ("own-keys" | "clear-keys"), device, cluster] if let Ok(id) = cluster.parse() => {
+                return finish("quorate", pr::own_keys(device.as_ref(), ClusterId(id), task == "clear-keys"));
+            }
+            ["forget-mounts"] => return exit_of("take the shared lines out of /etc/fstab", fstab::forget()),
             ["initiator", ref arguments @ ..] => return initiator::serve(arguments),
             ["resource"] if resource::serve() => return Exit::Ok,
             _ => return Exit::Usage,

@@ -5,24 +5,17 @@ use argh::{ArgsInfo, FromArgs};
 use super::child::ChildCommand;
 use super::config::ConfigCommand;
 use super::control::check::CheckCommand;
+use super::control::explain::ExplainCommand;
 use super::control::follow::{EventsCommand, WatchCommand};
-use super::control::membership::{
-    AdmitCommand, ConfirmOffCommand, DismissCommand, ExpectPauseCommand, FenceCommand, GiveUpCommand, LeaveCommand,
-    ReplaceSlotCommand, TestAlarmCommand,
-};
-use super::control::service::{DrainCommand, ServiceCommandLine, UndrainCommand};
+use super::control::membership::{DismissCommand, TestAlarmCommand};
+use super::control::service::ServiceCommandLine;
 use super::control::shell::ConsoleCommand;
-use super::control::show::{
-    FencesCommand, GateCommand, HeuristicsCommand, KeysCommand, LockspacesCommand, NodesCommand, PlocksCommand,
-    ReservationCommand, ServicesCommand, StatsCommand, StatusCommand, ViewCommand, VotesCommand,
-};
+use super::control::show::{GateCommand, StatsCommand, StatusCommand};
 use super::control::wait::WaitCommand;
-use super::disk::check_disk::CheckDiskCommand;
 use super::disk::pr::PrCommandLine;
 use super::disk::qdisk::QdiskCommand;
-use super::mount::{MountCommand, UmountCommand};
+use super::nouns::{ClusterCommand, DiskCommand, FsCommand, NodeCommand, RecoverCommand};
 use super::report::ReportCommand;
-use super::rolling::RollingCommand;
 use super::setup::SetupCommand;
 use super::system::SystemCommand;
 use crate::ui::options::AgentCommand;
@@ -41,43 +34,26 @@ pub struct Arguments {
 #[allow(missing_docs)]
 pub enum Command {
     Setup(SetupCommand),
+    Node(NodeCommand),
+    Fs(FsCommand),
+    Disk(DiskCommand),
+    Cluster(ClusterCommand),
+    Recover(RecoverCommand),
     Agent(AgentCommand),
     Child(ChildCommand),
     Config(ConfigCommand),
     Report(ReportCommand),
-    Rolling(RollingCommand),
-    Mount(MountCommand),
-    Umount(UmountCommand),
     Console(ConsoleCommand),
     Status(StatusCommand),
+    Explain(ExplainCommand),
     Check(CheckCommand),
-    Nodes(NodesCommand),
-    Services(ServicesCommand),
-    View(ViewCommand),
-    Votes(VotesCommand),
-    Keys(KeysCommand),
-    Reservation(ReservationCommand),
-    Heuristics(HeuristicsCommand),
-    Lockspaces(LockspacesCommand),
-    Plocks(PlocksCommand),
     Events(EventsCommand),
-    Fences(FencesCommand),
     Gate(GateCommand),
     Stats(StatsCommand),
     Watch(WatchCommand),
     Service(ServiceCommandLine),
-    Drain(DrainCommand),
-    Undrain(UndrainCommand),
-    Fence(FenceCommand),
-    ConfirmOff(ConfirmOffCommand),
-    ReplaceSlot(ReplaceSlotCommand),
-    GiveUp(GiveUpCommand),
-    Admit(AdmitCommand),
     Dismiss(DismissCommand),
     TestAlarm(TestAlarmCommand),
-    ExpectPause(ExpectPauseCommand),
-    Leave(LeaveCommand),
-    CheckDisk(CheckDiskCommand),
     Pr(PrCommandLine),
     Metrics(MetricsCommand),
     Wait(WaitCommand),

@@ -2,7 +2,9 @@
 
 use std::fmt::Write as _;
 
-use super::command::Command;
+use argh::ArgsInfo;
+
+use super::command::{Arguments, Command};
 use super::rhcs;
 use crate::ui::wrap::Wrap;
 
@@ -16,71 +18,72 @@ pub struct Chapter {
     pub commands: &'static [&'static str],
 }
 
+/// The text of `quorate --help`, which fits on one screen.
+pub const TEXT: &str = "\
+quorate: high-availability clustering for Linux servers with shared storage
+
+Get started
+  setup      Create a cluster, or apply changes to cluster.toml
+  status     Show cluster health, nodes, file systems and services
+Manage
+  node       list, add, remove, drain, undrain, fence
+  service    list, start, stop, restart, move, freeze, thaw
+  fs         list, create, grow, check, locks
+  disk       list, test, add, remove
+  cluster    start, stop, restart, upgrade, new-secret, destroy
+  config     show, check, diff, import
+Diagnose
+  events     Show what has happened recently
+  explain    Explain an alert, and how to fix it
+  check      Health check for Nagios and Icinga (see also: metrics)
+  report     Collect logs from all nodes for a bug report
+  recover    Override safety checks after a disaster
+
+Example: quorate setup node2 node3
+Each command has its own --help. clustat, clusvcadm and cman_tool work too.
+All commands: quorate help --all
+";
+
 /// Each command that a user may type is in one chapter.
 pub const CHAPTERS: [Chapter; 7] = [
     Chapter {
-        title: "Status",
-        introduction: "These commands query the local agent. With `--json` they print one JSON object, described in \
-                       docs/reference/status-json.md.",
+        title: "Get started",
+        introduction: "With `--json`, commands print the objects that docs/reference/status-json.md describes.",
+        commands: &["setup", "status"],
+    },
+    Chapter {
+        title: "Manage",
+        introduction: "These commands work on any node. Those that change the cluster show what they will do, and ask \
+                       for confirmation: type `yes` in full. In scripts, use `--yes`. A command that was interrupted \
+                       can be repeated.",
+        commands: &["node", "service", "fs", "disk", "cluster", "config"],
+    },
+    Chapter {
+        title: "Diagnose",
+        introduction: "Except for `explain` and `report`, these commands ask the agent of this node.",
         commands: &[
-            "status",
-            "check",
-            "nodes",
-            "services",
-            "view",
-            "votes",
-            "gate",
-            "keys",
-            "reservation",
-            "heuristics",
-            "lockspaces",
-            "plocks",
             "events",
-            "fences",
-            "watch",
-            "stats",
+            "explain",
+            "check",
             "metrics",
+            "report",
+            "recover",
+            "dismiss",
+            "test-alarm",
+            "watch",
+            "console",
             "version",
         ],
     },
     Chapter {
-        title: "Administration",
-        introduction: "Commands that change the cluster ask for confirmation: type `yes` in full. In scripts, use \
-                       `--yes`.",
-        commands: &[
-            "console",
-            "fence",
-            "confirm-off",
-            "replace-slot",
-            "give-up",
-            "admit",
-            "dismiss",
-            "test-alarm",
-            "expect-pause",
-            "leave",
-            "rolling",
-            "mount",
-            "umount",
-            "wait",
-            "report",
-        ],
+        title: "For scripts",
+        introduction: "The exit codes of these commands tell a script whether it may go on.",
+        commands: &["wait", "gate", "stats"],
     },
     Chapter {
-        title: "Services",
-        introduction: "These commands work on any member, and return when the change is complete. Those that may \
-                       interrupt clients ask for confirmation.",
-        commands: &["service", "drain", "undrain"],
-    },
-    Chapter {
-        title: "Configurations",
-        introduction: "Set up a cluster; check, compile and apply configuration files. quorate.toml(5) describes the \
-                       keys.",
-        commands: &["setup", "config"],
-    },
-    Chapter {
-        title: "Disks",
+        title: "Disks by hand",
         introduction: "Except for `qdisk status`, these commands access the disks directly and need no agent.",
-        commands: &["check-disk", "qdisk", "pr"],
+        commands: &["qdisk", "pr"],
     },
     Chapter {
         title: "The agent",
@@ -96,6 +99,19 @@ pub const CHAPTERS: [Chapter; 7] = [
     },
 ];
 
+/// Commands that the binary runs itself. No user types them.
+pub const INTERNAL: [&str; 2] = ["child", "read-area"];
+
+/// The second words of a command that a user may type.
+pub(super) fn subcommands(group: &str) -> Vec<&'static str> {
+    let found = Arguments::get_subcommands().into_iter().filter(|command| command.name == group);
+    found
+        .flat_map(|group| group.command.commands)
+        .map(|command| command.name)
+        .filter(|it| !INTERNAL.contains(it))
+        .collect()
+}
+
 /// Width of the column of commands.
 const NAME_COLUMNS: usize = 13;
 
@@ -104,8 +120,8 @@ pub fn summary(description: &str) -> &str {
     description.split(". ").next().unwrap_or_default().trim_end_matches('.')
 }
 
-/// The text of `quorate --help`.
-pub(super) fn text() -> String {
+/// The text of `quorate help --all`.
+pub(super) fn all() -> String {
     let mut text = String::new();
     let out = &mut Wrap::new(&mut text, 2 + NAME_COLUMNS);
     // Writing to a String cannot fail.
@@ -115,6 +131,10 @@ pub(super) fn text() -> String {
         for name in chapter.commands {
             let found = <Command as argh::SubCommands>::COMMANDS.iter().find(|command| command.name == *name);
             let _ = writeln!(out, "  {name:NAME_COLUMNS$}{}", found.map_or("", |command| summary(command.description)));
+            let verbs = subcommands(name);
+            if !verbs.is_empty() {
+                let _ = writeln!(out, "  {:NAME_COLUMNS$}({})", "", verbs.join(", "));
+            }
         }
     }
     text + "

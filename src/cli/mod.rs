@@ -21,11 +21,13 @@ pub mod control;
 pub mod disk;
 mod fstab;
 pub mod help;
+mod manage;
 pub(crate) mod mount;
+mod nouns;
 pub(crate) mod remote;
 mod report;
 pub mod rhcs;
-pub mod rolling;
+mod rolling;
 pub mod setup;
 pub(crate) mod system;
 mod tasks;
@@ -35,34 +37,20 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
-use argh::{ArgsInfo, FromArgs};
+use argh::FromArgs;
 
 use crate::api::Exit;
 use crate::base::nearest::nearest;
 use crate::ui::options::AgentCommand;
-use crate::ui::{Topic, usage};
+use crate::ui::{Topic, usage, words};
 use command::{Arguments, Command};
+pub use help::INTERNAL;
+use help::subcommands;
 pub use term::CONFIRMATION;
 
 /// An image has links of these names in /sbin. The kernel runs them when Hyper-V asks for a shutdown or a restart, and
 /// without them it would switch off at once (`orderly_poweroff` and `orderly_reboot` in kernel/reboot.c).
 pub const SHUTDOWN_TOOLS: [&str; 2] = ["poweroff", "reboot"];
-
-/// Commands that the binary runs itself. No user types them.
-pub const INTERNAL: [&str; 2] = ["child", "read-area"];
-
-/// The answer to `quorate` without a command.
-const OVERVIEW: &str = "\
-Usage: quorate COMMAND
-
-  setup      create a cluster, or add a machine to it
-  status     health, quorum, nodes, and whether shared storage may be used
-  services   where each service runs
-  events     what happened, and when
-  console    a prompt with completion and history
-
-`quorate --help` lists all commands.
-";
 
 /// True if process 1 with this command line is the init of a machine, and not a command in a container.
 ///
@@ -70,17 +58,18 @@ Usage: quorate COMMAND
 /// (init/main.c unknown_bootoption). They are ignored, unless the first is a command.
 pub fn is_boot(mut args: impl Iterator<Item = OsString>) -> bool {
     let is_init = args.next().is_some_and(|path| Path::new(&path).ends_with("init"));
-    let mut known = commands().chain(["help", "--help", "-h", "--version", "-V"]);
+    let mut known = commands().chain(words::ALIASES.iter().map(|alias| alias.old)).chain([
+        "help",
+        "--help",
+        "-h",
+        "--version",
+        "-V",
+    ]);
     is_init && args.next().is_none_or(|first| known.all(|word| first != word))
 }
 
 fn commands() -> impl Iterator<Item = &'static str> {
     <Command as argh::SubCommands>::COMMANDS.iter().map(|command| command.name)
-}
-
-fn subcommands(group: &str) -> Vec<&'static str> {
-    let found = Arguments::get_subcommands().into_iter().filter(|command| command.name == group);
-    found.flat_map(|group| group.command.commands).map(|command| command.name).collect()
 }
 
 /// Parses the command line and runs the command. `agent` runs the agent, which is a layer above this one.
@@ -111,17 +100,22 @@ fn run(agent: impl FnOnce(AgentCommand) -> ExitCode) -> ExitCode {
         return code;
     }
     if args.is_empty() {
-        eprint!("{OVERVIEW}");
+        eprint!("{}", help::TEXT);
         return Exit::Usage.into();
     }
     if matches!(args[..], ["help" | "--help" | "-h"]) {
-        print!("{}", help::text());
+        print!("{}", help::TEXT);
+        return Exit::Ok.into();
+    }
+    if matches!(args[..], ["help" | "--help" | "-h", "--all"]) {
+        print!("{}", help::all());
         return Exit::Ok.into();
     }
     if let Some(unknown) = unknown_command(&args) {
         term::print_error(format_args!("quorate: {unknown}"));
         return Exit::Usage.into();
     }
+    let args = with_present_names(&args);
     let command = match parse(&args) {
         Ok(command) => command,
         Err(early) if early.status.is_ok() => {
@@ -130,9 +124,12 @@ fn run(agent: impl FnOnce(AgentCommand) -> ExitCode) -> ExitCode {
         }
         Err(early) => {
             eprintln!("{}", early.output.trim_end());
-            match args.first().filter(|word| !word.starts_with('-')) {
-                Some(command) => eprintln!("`quorate {command} --help` shows the usage."),
-                None => eprintln!("`quorate --help` lists all commands."),
+            match args[..] {
+                [noun, verb, ..] if subcommands(noun).contains(&verb) => {
+                    eprintln!("`quorate {noun} {verb} --help` shows the usage.");
+                }
+                [command, ..] if !command.starts_with('-') => eprintln!("`quorate {command} --help` shows the usage."),
+                _ => eprintln!("`quorate --help` lists the commands."),
             }
             // To a monitoring system, the usual code would say that the cluster is critical.
             return if args[0] == "check" { control::check::UNKNOWN.into() } else { Exit::Usage.into() };
@@ -143,40 +140,23 @@ fn run(agent: impl FnOnce(AgentCommand) -> ExitCode) -> ExitCode {
         Command::Child(command) => command.run().into(),
         Command::Config(command) => command.run().into(),
         Command::Setup(command) => command.run().into(),
+        Command::Node(command) => command.run().into(),
+        Command::Fs(command) => command.run().into(),
+        Command::Disk(command) => command.run().into(),
+        Command::Cluster(command) => command.run().into(),
+        Command::Recover(command) => command.run().into(),
         Command::Report(command) => command.run().into(),
-        Command::Mount(command) => command.run().into(),
-        Command::Umount(command) => command.run().into(),
         Command::Console(command) => command.run().into(),
         Command::Status(command) => command.run().into(),
+        Command::Explain(command) => command.run().into(),
         Command::Check(command) => command.run(),
-        Command::Nodes(command) => command.run().into(),
-        Command::View(command) => command.run().into(),
-        Command::Votes(command) => command.run().into(),
-        Command::Keys(command) => command.run().into(),
-        Command::Reservation(command) => command.run().into(),
-        Command::Heuristics(command) => command.run().into(),
-        Command::Lockspaces(command) => command.run().into(),
-        Command::Plocks(command) => command.run().into(),
         Command::Events(command) => command.run().into(),
-        Command::Fences(command) => command.run().into(),
         Command::Gate(command) => command.run().into(),
         Command::Stats(command) => command.run().into(),
         Command::Watch(command) => command.run().into(),
-        Command::Services(command) => command.run().into(),
         Command::Service(command) => command.run().into(),
-        Command::Drain(command) => command.run().into(),
-        Command::Undrain(command) => command.run().into(),
-        Command::Fence(command) => command.run().into(),
-        Command::ConfirmOff(command) => command.run().into(),
-        Command::ReplaceSlot(command) => command.run().into(),
-        Command::ExpectPause(command) => command.run().into(),
-        Command::GiveUp(command) => command.run().into(),
-        Command::Rolling(command) => command.run().into(),
-        Command::Admit(command) => command.run().into(),
         Command::Dismiss(command) => command.run().into(),
         Command::TestAlarm(command) => command.run().into(),
-        Command::Leave(command) => command.run().into(),
-        Command::CheckDisk(command) => command.run().into(),
         Command::Pr(command) => command.run().into(),
         Command::Metrics(command) => control::ask::ask(command.socket.as_deref(), "metrics", false).into(),
         Command::System(command) => command.run().into(),
@@ -194,16 +174,27 @@ fn run(agent: impl FnOnce(AgentCommand) -> ExitCode) -> ExitCode {
     }
 }
 
+/// Replaces the former name of a command.
+fn with_present_names<'a>(args: &[&'a str]) -> Vec<&'a str> {
+    match *args {
+        ["rolling", ref rest @ ..] => [&["cluster"], rest].concat(),
+        ["help", ref rest @ ..] if !rest.is_empty() => [with_present_names(rest), vec!["--help"]].concat(),
+        [old, ref rest @ ..] if let Some(alias) = words::of_old(old) => [&[alias.noun, alias.verb], rest].concat(),
+        _ => args.to_vec(),
+    }
+}
+
 /// Parses the words after `quorate`. The syntax of the console is accepted too, because the agent's messages propose
 /// it.
 pub fn parse(args: &[&str]) -> Result<Command, argh::EarlyExit> {
-    let mut args = args.to_vec();
+    let mut args = with_present_names(args);
     // `config new` is the part of `setup` that writes the file.
     if let ["config", "new", rest @ ..] = &args[..] {
         let has_output = rest.iter().any(|word| ["-o", "--output"].contains(word));
         args = [if has_output { &["setup"][..] } else { &["setup", "-o", setup::SOURCE] }, rest].concat();
     }
-    let first = args.first().copied().unwrap_or_default();
+    let line = args.join(" ");
+    let (first, _) = words::split_as_old(&line);
     // Arguments after `child` belong to another program.
     if first != "child" {
         if args.iter().any(|word| ["-V", "--version"].contains(word)) {
@@ -242,14 +233,40 @@ fn print_help(help: &str) {
     }
 }
 
+/// What users of pcs type, and the answer. By spelling alone, "cluster setup" would suggest "cluster stop".
+const GUESSES: [(&str, &str); 13] = [
+    ("cluster setup, cluster sync", "did you mean `quorate setup`"),
+    ("cluster status, quorum", "did you mean `quorate status`"),
+    ("node status", "did you mean `quorate node list`"),
+    ("disk status", "did you mean `quorate disk list`"),
+    ("node delete, cluster node", "see `quorate node --help`"),
+    ("node standby, node unstandby", "see `quorate node drain` and `quorate node undrain`"),
+    ("node start, node stop", "run `systemctl start quorate` or `systemctl stop quorate` on that node"),
+    ("start, stop", "see `quorate service --help` for one service, and `quorate cluster --help` for all nodes"),
+    ("resource, service add, service create", "see `quorate service --help`"),
+    ("stonith", "did you mean `quorate node fence`"),
+    ("upgrade", "did you mean `quorate cluster upgrade`"),
+    ("logs", "did you mean `quorate events`"),
+    ("fs resize", "did you mean `quorate fs grow`"),
+];
+
 /// The message for an unknown command, which is shorter than argh's list of all commands.
 pub fn unknown_command(args: &[&str]) -> Option<String> {
     let typed = args[..args.len().min(2)].join(" ");
+    let args = &with_present_names(args)[..];
+    let guess =
+        GUESSES.iter().find(|(guesses, _)| guesses.split(", ").any(|it| it == typed || args.first() == Some(&it)));
+    if let Some((_, advice)) = guess {
+        return Some(format!(
+            "There is no command `{typed}`; {advice}{}",
+            if advice.starts_with("did") { "?" } else { "." }
+        ));
+    }
     if let Some(meant) = usage::synonym(&typed) {
         return Some(format!("There is no command `{typed}`; did you mean `{meant}`?"));
     }
     let unknown = |word: &str, of: &str, known: &[&str]| {
-        let wrong = !word.starts_with('-') && word != "help" && !known.contains(&word);
+        let wrong = !word.starts_with('-') && word != "help" && !known.contains(&word) && !INTERNAL.contains(&word);
         wrong.then(|| match nearest(word, known.iter().copied()) {
             Some(meant) => format!("There is no command `{of}{word}`; did you mean `{of}{meant}`?"),
             None => format!("There is no command `{of}{word}`; `quorate {of}--help` lists all commands."),
@@ -261,7 +278,13 @@ pub fn unknown_command(args: &[&str]) -> Option<String> {
         }
         ["qdisk", "json", ..] => None,
         [group, word, ..] if !subcommands(group).is_empty() => unknown(word, &format!("{group} "), &subcommands(group)),
-        [word, ..] => unknown(word, "", &commands().collect::<Vec<_>>()),
+        [word, ..] => {
+            let by_old_name = nearest(word, words::ALIASES.iter().map(|alias| alias.old)).and_then(words::of_old);
+            match by_old_name.filter(|_| nearest(word, commands()).is_none()) {
+                Some(it) => Some(format!("There is no command `{word}`; did you mean `{} {}`?", it.noun, it.verb)),
+                None => unknown(word, "", &commands().collect::<Vec<_>>()),
+            }
+        }
         [] => None,
     }
 }
@@ -287,8 +310,9 @@ mod tests {
                 &["service", "unfreeze", "web"],
                 Some("There is no command `service unfreeze`; did you mean `service thaw`?"),
             ),
-            (&["service", "list"], Some("There is no command `service list`; did you mean `services`?")),
-            (&["services", "web"], Some("There is no command `services web`; did you mean `services`?")),
+            (&["service", "list"], None),
+            (&["cluster", "setup", "a"], Some("There is no command `cluster setup`; did you mean `quorate setup`?")),
+            (&["services", "web"], Some("There is no command `services web`; did you mean `service list`?")),
             (&["move", "web", "n2"], Some("There is no command `move web`; did you mean `service move`?")),
             (&["service", "move", "web"], None),
             (&["services", "json"], None),

@@ -97,7 +97,7 @@ impl MountCommand {
             return Ok(());
         }
         let device_wait = format!("waiting for the device {device}");
-        let kernel_wait = format!("waiting for the kernel to mount {directory}; for gfs2 see `quorate lockspaces`");
+        let kernel_wait = format!("waiting for the kernel to mount {directory}; for gfs2 see `quorate fs lockspaces`");
         let took_ms = match follow(
             "mount",
             Task::Mount(Wanted { device, directory, kind, options }),

@@ -236,7 +236,7 @@ fn login_failure(host: &str, why: &str) -> NoAccess {
     } else if why.contains("Host key verification failed") {
         format!("Its host key is unknown or has changed. Run `ssh {host}` as root once, and check the key.")
     } else if why.contains("Connection refused") {
-        "Run `apt install openssh-server` there.".into()
+        "Its ssh server does not run, or needs `apt install openssh-server`.".into()
     } else {
         "Check its name or address, and that it is running.".into()
     };

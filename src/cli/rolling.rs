@@ -1,29 +1,29 @@
-//! `quorate rolling`: restarts the agents or reboots the machines, one after the other.
+//! Restarts the agents or reboots the machines, one after the other.
 //!
 //! It keeps no record. After a stop, a second run begins anew, or with the machines that are named.
 
 use std::time::{Duration, Instant};
 
-use argh::{ArgsInfo, FromArgValue, FromArgs};
 use serde::de::DeserializeOwned;
 use smol::block_on;
 
-use super::config::running;
 use super::remote::{Machine, quote};
-use super::report::other_nodes;
-use super::term::{Wait, confirm, finish, print_text};
-use crate::api::report::{Health, Reason, Service, Services, Status};
-use crate::api::{Client, Exit, Failure};
+use super::setup::lock::as_step;
+use super::setup::report::Report;
+use super::term::Wait;
+use crate::api::report::{Health, NodeState, Nodes, Reason, Service, Services, Status};
+use crate::api::{Exit, Failure};
 use crate::health::Trouble;
 use crate::ui::messages::Count;
 
-const TOOL: &str = "quorate rolling";
 /// The time limit of a question to a node.
 const ANSWER_S: u64 = 60;
 /// The default for `--timeout`. It covers the boot of a large server.
-const TIMEOUT_S: u64 = 900;
+pub(super) const TIMEOUT_S: u64 = 900;
 /// The delay lets the command return first.
 const REBOOT: &str = "systemd-run --on-active=1 --timer-property=AccuracySec=1ms systemctl reboot";
+/// systemd starts the units again that it stops for this. The wait is for the next command, if this one is interrupted.
+const RESTART: &str = "systemctl restart quorate.service && { quorate wait --mounted --timeout 120 || true; }";
 /// Prints the mount points of cluster file systems. The agent knows only those that /etc/fstab has.
 const MOUNTS: &str = "findmnt --noheadings --list --types gfs2,ocfs2 --output TARGET || true";
 /// A node must stay healthy for this long. Its reports on standbys and peers take a moment to arrive.
@@ -33,129 +33,112 @@ const INSTALLED_SEEN: Duration = Duration::from_secs(3);
 /// The reasons that a new agent does not inherit. They may be why this command runs.
 const ENDED_BY_RESTART: [Trouble; 4] = [Trouble::RebootDue, Trouble::Locks, Trouble::Bug, Trouble::Selinux];
 
-/// Restart the agents or reboot the machines, one after the other. Waits for health in between, and stops at the first
-/// trouble. Exit code 1: refused or stopped; 7: a node was not back in time.
-#[derive(FromArgs, ArgsInfo, Debug)]
-#[argh(subcommand, name = "rolling")]
-#[argh(example = "quorate rolling restart --before 'apt-get install -y /root/quorate.deb'")]
-pub struct RollingCommand {
-    /// restart or reboot
-    #[argh(positional)]
-    action: Action,
-    /// only these machines, as [USER@]HOST for ssh (default: all nodes, as `setup` reaches them)
-    #[allow(rustdoc::broken_intra_doc_links, reason = "this is the text of --help")]
-    #[argh(positional, arg_name = "host")]
-    hosts: Vec<String>,
-    /// a shell command to run as root on each machine, after its services have moved
-    #[argh(option)]
-    before: Option<String>,
-    /// seconds that each step may take (default 900)
-    #[argh(option, default = "TIMEOUT_S")]
-    timeout: u64,
-    /// only show the plan
-    #[argh(switch)]
-    dry_run: bool,
-    /// do not ask
-    #[argh(switch, short = 'y')]
-    yes: bool,
+/// The work on each machine.
+pub(super) struct Task {
+    /// The machine reboots. Otherwise only its agent restarts.
+    pub reboots: bool,
+    /// The commands that run after the services have moved.
+    pub before: Vec<Errand>,
+    /// The time limit of each step.
+    pub timeout_s: u64,
+    /// The nodes that are off, by the operator's word.
+    pub is_off: Vec<String>,
 }
 
-#[derive(FromArgValue, Debug, Clone, Copy, PartialEq, Eq)]
-enum Action {
-    Restart,
-    Reboot,
+impl Default for Task {
+    fn default() -> Task {
+        Task { reboots: false, before: Vec::new(), timeout_s: TIMEOUT_S, is_off: Vec::new() }
+    }
+}
+
+/// A script with its standard input.
+pub(super) struct Errand {
+    /// Such as `installing quorate.deb`.
+    pub doing: String,
+    pub script: String,
+    pub input: Vec<u8>,
 }
 
 /// A machine whose turn is to come.
-struct Turn {
-    machine: Machine,
+struct Turn<'a> {
+    machine: &'a Machine,
     /// As it was at the start.
     status: Status,
-    /// This command runs there.
-    is_local: bool,
 }
 
-impl Turn {
+impl Turn<'_> {
     fn services(&self) -> Result<Services, Failure> {
-        ask(&self.machine, "services").map_err(|why| (Exit::No, why))
+        ask(self.machine, "services").map_err(|why| (Exit::No, why))
     }
 }
 
-impl RollingCommand {
-    /// Takes all turns.
-    pub fn run(&self) -> Exit {
-        finish(TOOL, self.roll())
-    }
+/// All turns, in their order.
+pub(super) struct Round<'a> {
+    task: Task,
+    turns: Vec<Turn<'a>>,
+    /// As they were at the start.
+    services: Services,
+    /// The node on which this process runs.
+    own: String,
+}
 
-    fn roll(&self) -> Result<Exit, Failure> {
-        if !rustix::process::geteuid().is_root() {
-            return Err((Exit::Permission, "run it as root".into()));
-        }
-        let mut turns = self.turns()?;
-        let services: Services = Client::new(None).report()?;
-        self.check(&turns, &services).map_err(|why| (Exit::No, format!("Nothing was done: {why}.")))?;
-        // A reboot of this machine ends the command.
-        let is_last = |turn: &Turn| turn.is_local && self.action == Action::Reboot;
-        turns.sort_by_key(|turn| (is_last(turn), owned_by(&services, &turn.status.node_name).count()));
-        let names: Vec<&str> = turns.iter().map(|turn| turn.status.node_name.as_str()).collect();
-        let what = if self.action == Action::Restart { "Restarts the agent on" } else { "Reboots" };
-        print_text(format_args!(
-            "{what} {}, in this order. Each node unmounts the shared storage, and its services move.",
-            names.join(", ")
-        ));
-        for name in &names {
-            for service in stranded(&services, name) {
-                print_text(format_args!(
-                    "Service {service} STAYS DOWN while {name} is away: no other node can run it."
-                ));
+impl<'a> Round<'a> {
+    /// Orders the machines, or refuses to begin.
+    pub fn plan(machines: Vec<&'a Machine>, task: Task) -> Result<Round<'a>, Failure> {
+        let mut turns = Vec::<Turn<'_>>::new();
+        for machine in machines {
+            let status = fresh_status(machine).map_err(|why| (Exit::No, why))?;
+            if turns.first().is_some_and(|first| first.status.view != status.view) {
+                let why = format!("{} is not in the view of the other nodes; see `quorate node list`", machine.name());
+                return Err((Exit::No, why));
+            }
+            if turns.iter().all(|turn| turn.status.node_name != status.node_name) {
+                turns.push(Turn { machine, status });
             }
         }
-        if self.dry_run {
-            return Ok(Exit::Ok);
+        let services = turns.first().map(Turn::services).transpose()?.unwrap_or_default();
+        let own = ask::<Status>(&Machine::local(), "status").map(|status| status.node_name).unwrap_or_default();
+        // A reboot of this machine ends the command.
+        turns.sort_by_key(|turn| {
+            let name = &turn.status.node_name;
+            (task.reboots && *name == own, owned_by(&services, name).count())
+        });
+        let round = Round { task, turns, services, own };
+        round.check().map_err(|why| (Exit::No, format!("The nodes cannot restart now: {why}.")))?;
+        Ok(round)
+    }
+
+    /// The nodes in their order.
+    pub fn names(&self) -> Vec<&str> {
+        self.turns.iter().map(|turn| turn.status.node_name.as_str()).collect()
+    }
+
+    /// A sentence for each service that no other node can take over.
+    pub fn losses(&self) -> Vec<String> {
+        let mut losses = Vec::new();
+        for name in self.names() {
+            let sentence = |it| format!("Service {it} STAYS DOWN while {name} is away: no other node can run it.");
+            losses.extend(stranded(&self.services, name).map(sentence));
         }
-        if !self.yes {
-            confirm()?;
-        }
-        for (at, turn) in turns.iter().enumerate() {
+        losses
+    }
+
+    /// Takes all turns.
+    pub fn run(&self, report: &Report) -> Result<(), Failure> {
+        let names = self.names();
+        for (at, turn) in self.turns.iter().enumerate() {
             let rest = &names[at + 1..];
-            self.take_turn(turn, &names[..at], &services).map_err(|(exit, why)| {
+            self.take_turn(turn, &names[..at], report).map_err(|(exit, why)| {
                 let untouched = if rest.is_empty() { "none".into() } else { rest.join(", ") };
                 (exit, format!("Stopped at {}: {why}. Nodes that were not touched: {untouched}.", names[at]))
             })?;
         }
-        Ok(Exit::Ok)
-    }
-
-    /// Logs in to the machines, one after the other, since each may ask for a password.
-    fn turns(&self) -> Result<Vec<Turn>, Failure> {
-        let own: Status = Client::new(None).report()?;
-        let mut hosts = self.hosts.clone();
-        if hosts.is_empty() {
-            hosts = other_nodes(&*running::fetch(Client::new(None), None)?);
-        }
-        let mut machines = Vec::new();
-        for host in &hosts {
-            machines.push(Machine::connect(host).map_err(|why| (Exit::No, why.into()))?);
-        }
-        if self.hosts.is_empty() {
-            machines.push(Machine::local());
-        }
-        let mut turns = Vec::<Turn>::new();
-        for machine in machines {
-            let status = fresh_status(&machine).map_err(|why| (Exit::No, why))?;
-            if status.view != own.view {
-                return Err((Exit::No, format!("{} is not in this node's view; see `quorate nodes`", machine.name())));
-            }
-            if turns.iter().all(|turn| turn.status.node_name != status.node_name) {
-                turns.push(Turn { is_local: status.node_name == own.node_name, machine, status });
-            }
-        }
-        Ok(turns)
+        Ok(())
     }
 
     /// The reason not to begin.
-    fn check(&self, turns: &[Turn], services: &Services) -> Result<(), String> {
-        for Turn { machine, status, .. } in turns {
+    fn check(&self) -> Result<(), String> {
+        for turn @ Turn { machine, status } in &self.turns {
             let name = &status.node_name;
             if is_not_installed(status) {
                 return Err(format!(
@@ -163,8 +146,10 @@ impl RollingCommand {
                      configuration, or compile it to /etc/quorate/config there"
                 ));
             }
-            trouble(status).map_or(Ok(()), |why| Err(format!("{name} says that {why}; see `quorate status` there")))?;
-            if let Some(why) = status.needs_reboot.as_ref().filter(|_| self.action == Action::Restart) {
+            if let Some(why) = self.trouble(turn, status) {
+                return Err(format!("{name} says that {why}; see `quorate status` there"));
+            }
+            if let Some(why) = status.needs_reboot.as_ref().filter(|_| !self.task.reboots) {
                 return Err(format!("{name} cannot join again without a reboot, because {why}"));
             }
             for mount in block_on(machine.run(MOUNTS, ANSWER_S))?.lines() {
@@ -174,72 +159,104 @@ impl RollingCommand {
             let may_leave = block_on(machine.run("quorate leave --dry-run", ANSWER_S));
             may_leave.map_err(|why| format!("{name} may not leave: {}", why.trim_end_matches('.')))?;
         }
-        let frozen = services.services.iter().find(|service| service.frozen);
+        let frozen = self.services.services.iter().find(|service| service.frozen);
         frozen.map_or(Ok(()), |service| {
             Err(format!("service {} is frozen, and would stay down; thaw it first", service.name))
         })
     }
 
-    /// `done`: the nodes that have had their turn. `planned`: the services as they were for the plan.
-    fn take_turn(&self, turn: &Turn, done: &[&str], planned: &Services) -> Result<(), Failure> {
+    /// The first reason for bad health, also one that is still pending. Nodes that are off are no reason.
+    fn trouble(&self, turn: &Turn<'_>, status: &Status) -> Option<String> {
+        let Some(health) = &status.health else { return Some("its agent is too old to report its health".into()) };
+        let is_excused = |reason: &Reason| reason.kind == Trouble::NodeOffline.as_str() && self.lacks_only_off(turn);
+        let mut reasons = health.reasons.iter().filter(|reason| is_obstacle(reason) && !is_excused(reason));
+        let first = reasons.next()?;
+        Some(match reasons.count() {
+            0 => first.text.clone(),
+            more => format!("{} (and {})", first.text, Count(more, "other reason")),
+        })
+    }
+
+    /// Whether each node is a member that is online, or is off and fenced.
+    fn lacks_only_off(&self, turn: &Turn<'_>) -> bool {
+        let Ok(nodes) = ask::<Nodes>(turn.machine, "nodes") else { return false };
+        nodes.machines().all(|node| match node.state {
+            NodeState::Online => true,
+            NodeState::Joining => false,
+            NodeState::Offline => !node.member && !node.victim && self.task.is_off.contains(&node.name),
+        })
+    }
+
+    /// `done`: the nodes that have had their turn.
+    fn take_turn(&self, turn: &Turn<'_>, done: &[&str], report: &Report) -> Result<(), Failure> {
         let (Turn { machine, status, .. }, started) = (turn, Instant::now());
         let name = &status.node_name;
         // The time since the last turn may have brought trouble.
         let mut before = self.await_health(turn, None)?;
         // If the command breaks a service, that shows while this node can still run it.
-        let moved = self.move_services(turn, done, planned)?;
-        if let Some(command) = &self.before {
-            self.step(turn, "running the command", &format!("exec >&2; {command}"))?;
+        let moved = self.move_services(turn, done, report)?;
+        for errand in &self.task.before {
+            self.run_errand(turn, errand, report)?;
             before = self.await_health(turn, None)?;
         }
-        self.await_successors(turn, planned)?;
+        self.await_successors(turn)?;
         // A service that was moved no longer fails back by itself.
         let returning = moved.iter().filter(|service| service.failback);
-        if self.action == Action::Restart {
-            self.step(turn, "restarting the agent", "systemctl restart quorate.service")?;
+        if !self.task.reboots {
+            self.step(turn, "restarting the agent", RESTART, report)?;
             let after: Status = ask(machine, "status").map_err(|why| (Exit::No, why))?;
             if after.incarnation == before.incarnation {
                 return Err((Exit::No, "its agent has stayed; `journalctl -u quorate` there shows why".into()));
             }
         } else {
-            self.step(turn, "rebooting", REBOOT)?;
-            if turn.is_local {
-                print_text("This machine is the last. Run `quorate check` when it is back.");
+            self.step(turn, "rebooting", REBOOT, report)?;
+            if *name == self.own {
+                report.say("progress", "This machine is the last. Run `quorate check` when it is back.");
                 for service in returning {
-                    print_text(format_args!("Then run `{}`.", move_command(service, name)));
+                    report.say("progress", &format!("Then run `{}`.", move_command(service, name)));
                 }
                 return Ok(());
             }
         }
         let after = self.await_health(turn, Some(before.incarnation))?;
         for service in returning {
-            self.step(turn, &format!("moving {} back", service.name), &(move_command(service, name) + " --yes"))?;
+            self.step(
+                turn,
+                &format!("moving {} back", service.name),
+                &(move_command(service, name) + " --yes"),
+                report,
+            )?;
         }
         let took_s = started.elapsed().as_secs();
-        print_text(format_args!(
-            "{name}: runs quorate {}, and the cluster is healthy, after {took_s} s",
-            after.version
-        ));
+        let version = after.version;
+        report
+            .say("progress", &format!("{name}: runs quorate {version}, and the cluster is healthy, after {took_s} s"));
         Ok(())
     }
 
-    /// Runs a script, and says every few seconds that it still runs.
-    fn step(&self, turn: &Turn, doing: &str, script: &str) -> Result<(), Failure> {
-        let name = &turn.status.node_name;
-        print_text(format_args!("{name}: {doing}"));
+    fn step(&self, turn: &Turn<'_>, doing: &str, script: &str, report: &Report) -> Result<(), Failure> {
+        self.run_errand(turn, &Errand { doing: doing.into(), script: script.into(), input: Vec::new() }, report)
+    }
+
+    /// Runs a script to its end, even if this process is interrupted. Says every few seconds that it still runs.
+    fn run_errand(&self, turn: &Turn<'_>, errand: &Errand, report: &Report) -> Result<(), Failure> {
+        let (name, doing) = (&turn.status.node_name, &errand.doing);
+        let script = as_step(&format!("exec >&2; {}", errand.script), true);
+        report.say("progress", &format!("{name}: {doing}"));
         let progress = async {
             loop {
                 smol::Timer::after(Duration::from_secs(10)).await;
-                print_text(format_args!("{name}: still {doing}"));
+                report.say("progress", &format!("{name}: still {doing}"));
             }
         };
-        let output = block_on(smol::future::or(turn.machine.run(script, self.timeout), progress));
+        let output =
+            block_on(smol::future::or(turn.machine.run_with(&script, &errand.input, self.task.timeout_s), progress));
         output.map(drop).map_err(|why| (Exit::No, format!("{doing} has failed: {}", why.trim_end_matches('.'))))
     }
 
     /// Moves the node's services to nodes that have had their turn, and sees them run there. The cluster might choose
     /// a node that has not. Returns the services that have moved.
-    fn move_services(&self, turn: &Turn, done: &[&str], planned: &Services) -> Result<Vec<Service>, Failure> {
+    fn move_services(&self, turn: &Turn<'_>, done: &[&str], report: &Report) -> Result<Vec<Service>, Failure> {
         let name = &turn.status.node_name;
         let services = turn.services()?;
         let mut loads: Vec<(usize, &str)> =
@@ -247,14 +264,19 @@ impl RollingCommand {
         let mut moved = Vec::new();
         for service in owned_by(&services, name) {
             // Such a service is on its way back to a node that has had its turn.
-            if service.failback && !owned_by(planned, name).any(|own| own.name == service.name) {
+            if service.failback && !owned_by(&self.services, name).any(|own| own.name == service.name) {
                 continue;
             }
             loads.sort_unstable();
             let may_take =
                 |to: &str| block_on(turn.machine.run(&(move_command(service, to) + " --dry-run"), ANSWER_S)).is_ok();
             let Some((load, to)) = loads.iter_mut().find(|(_, to)| may_take(to)) else { continue };
-            self.step(turn, &format!("moving {} to {to}", service.name), &(move_command(service, to) + " --yes"))?;
+            self.step(
+                turn,
+                &format!("moving {} to {to}", service.name),
+                &(move_command(service, to) + " --yes"),
+                report,
+            )?;
             *load += 1;
             moved.push(service.clone());
         }
@@ -270,27 +292,27 @@ impl RollingCommand {
     }
 
     /// Waits until the node's turn would take no service down, except those that the plan has named.
-    fn await_successors(&self, turn: &Turn, planned: &Services) -> Result<(), Failure> {
+    fn await_successors(&self, turn: &Turn<'_>) -> Result<(), Failure> {
         let name = &turn.status.node_name;
-        let mut wait = Wait::new(name, self.timeout);
+        let mut wait = Wait::new(name, self.task.timeout_s);
         loop {
             let services = turn.services()?;
-            let is_news = |service: &&str| !stranded(planned, name).any(|known| known == *service);
+            let is_news = |service: &&str| !stranded(&self.services, name).any(|known| known == *service);
             let Some(service) = stranded(&services, name).find(is_news) else { return Ok(()) };
-            wait.pause(&format!("no other node can run service {service}; see `quorate services`"))?;
+            wait.pause(&format!("no other node can run service {service}; see `quorate service list`"))?;
         }
     }
 
     /// Waits until the node finds the cluster healthy, in another incarnation than `ended`.
-    fn await_health(&self, turn: &Turn, ended: Option<u32>) -> Result<Status, Failure> {
-        let (mut wait, mut since) = (Wait::new(&turn.status.node_name, self.timeout), None);
+    fn await_health(&self, turn: &Turn<'_>, ended: Option<u32>) -> Result<Status, Failure> {
+        let (mut wait, mut since) = (Wait::new(&turn.status.node_name, self.task.timeout_s), None);
         loop {
             let answer = block_on(turn.machine.log_in())
                 .map_err(String::from)
-                .and_then(|_| ask::<Status>(&turn.machine, "status"));
+                .and_then(|_| ask::<Status>(turn.machine, "status"));
             let why = match answer {
                 Ok(status) if Some(status.incarnation) == ended => "it has not gone down yet".into(),
-                Ok(status) => match trouble(&status).or_else(|| missing_mount(turn, &status)) {
+                Ok(status) => match self.trouble(turn, &status).or_else(|| missing_mount(turn, &status)) {
                     None if since.get_or_insert_with(Instant::now).elapsed() >= STEADY => {
                         return Ok(status);
                     }
@@ -327,7 +349,7 @@ fn is_not_installed(status: &Status) -> bool {
 }
 
 /// A file system that the node had at the start, and lacks now. The health does not tell of one with `noauto`.
-fn missing_mount(turn: &Turn, now: &Status) -> Option<String> {
+fn missing_mount(turn: &Turn<'_>, now: &Status) -> Option<String> {
     let missing = turn.status.mounted().find(|before| now.mounted().all(|present| present != *before))?;
     Some(format!("{missing} is not mounted"))
 }
@@ -344,17 +366,6 @@ fn stranded<'a>(services: &'a Services, node: &'a str) -> impl Iterator<Item = &
 
 fn move_command(service: &Service, to: &str) -> String {
     format!("quorate service move {} {}", quote(&service.name), quote(to))
-}
-
-/// The first reason for bad health, also one that is still pending.
-fn trouble(status: &Status) -> Option<String> {
-    let Some(health) = &status.health else { return Some("its agent is too old to report its health".into()) };
-    let mut reasons = health.reasons.iter().filter(|reason| is_obstacle(reason));
-    let first = reasons.next()?;
-    Some(match reasons.count() {
-        0 => first.text.clone(),
-        more => format!("{} (and {})", first.text, Count(more, "other reason")),
-    })
 }
 
 fn is_obstacle(reason: &Reason) -> bool {

@@ -150,6 +150,23 @@ pub fn volume(device: &str) -> Option<(String<PATH_BYTES_MAX>, String<PATH_BYTES
     (at == 1).then(|| names.into())
 }
 
+/// The short name of the data disk with this index: `data` and its id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DiskName(pub usize);
+
+impl DiskName {
+    /// Parses a short name, or an id alone.
+    pub fn parse(name: &str) -> Option<DiskName> {
+        name.strip_prefix("data").unwrap_or(name).parse::<usize>().ok()?.checked_sub(1).map(DiskName)
+    }
+}
+
+impl core::fmt::Display for DiskName {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        write!(f, "data{}", self.0 + 1)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

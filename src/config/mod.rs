@@ -155,6 +155,11 @@ impl Cluster {
         })
     }
 
+    /// The names of the data disks, and that of the quorum disk.
+    pub fn devices(&self) -> impl Iterator<Item = &str> {
+        self.data.iter().map(|disk| disk.device.as_str()).chain(self.qdisk.iter().map(|disk| disk.device.as_str()))
+    }
+
     /// The device of the data disk with this index.
     pub fn device(&self, index: usize) -> Option<&str> {
         self.disks().find(|(own, _)| *own == index).map(|(_, disk)| disk.device.as_str())

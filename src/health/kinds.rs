@@ -97,7 +97,7 @@ troubles! {
     Bug, "bug", Degraded, "the agent has met a bug";
     RebootDue, "reboot-due", Degraded, "new settings wait for a restart of this agent";
     HookFailed, "hook-failed", Degraded, "a hook has failed";
-    Emulated, "emulated", Notice, "the disks are emulated";
+    Emulated, "emulated", Notice, "the disks are emulated: nothing is actually fenced";
     NoWatchdog, "no-watchdog", Notice, "the agent has no watchdog";
     ForgetsKeys, "forgets-keys", Notice, "a target forgets its registrations at a loss of power";
 }

@@ -124,7 +124,7 @@ impl Unit<'_> {
         let dir = format!("{units}/{}.d", self.0);
         fs::create_dir_all(&dir)?;
         let text = format!(
-            "# This unit is {relation} a service of the cluster: see `quorate services`.\n\
+            "# This unit is {relation} a service of the cluster: see `quorate service list`.\n\
              [Unit]\n{lines}Before=quorate-services.service\n"
         );
         fs::write(format!("{dir}/{DROP_IN}"), text)

@@ -17,7 +17,7 @@ pub(super) const WAIT: &str = "A console does not wait: `watch status` shows the
 pub(super) const DEBUG: &str = "There are no debug masks here; `events` shows what happened.";
 /// `clusvcadm -l`, `-u` and `-S`.
 pub(super) const LOCK: &str = "There is no lock on all services: `service freeze NAME` holds one where it is, and \
-                               `drain NODE` keeps all off a node.";
+                               `node drain NODE` keeps all off a node.";
 /// `clusvcadm -M` and `-c`.
 pub(super) const MIGRATE: &str =
     "A service is stopped and started as a whole: `clusvcadm -r` moves it, and `-R` restarts it.";
@@ -27,6 +27,7 @@ const GATE: &str = "The gate opens by itself when a quorum has agreed on a view 
 
 const SHELL: &str = "That command needs a shell. If this machine has none, run it on another machine that has quorate \
                      and sees the same disks.";
+const SETUP: &str = "That command does not work at this prompt. Run it in a shell, on a node with an installed system.";
 const LOCAL_SHELL: &str =
     "That command needs a shell on this machine. After `reboot` all configured file systems are mounted again.";
 
@@ -39,6 +40,11 @@ pub(super) fn sentence<'a>(first: &str, mut rest: impl Iterator<Item = &'a str>)
         ("gate", Some("open" | "close" | "shut")) => Some(GATE),
         ("pr" | "setup" | "report" | "check" | "check-disk", _) | ("qdisk", Some("format" | "list" | "show")) => {
             Some(SHELL)
+        }
+        ("node" | "disk", Some("add" | "remove"))
+        | ("fs", Some("create" | "grow" | "check"))
+        | ("cluster", Some("start" | "stop" | "restart" | "reboot" | "upgrade" | "new-secret" | "destroy")) => {
+            Some(SETUP)
         }
         ("mount" | "umount", Some(_)) => Some(LOCAL_SHELL),
         _ => None,

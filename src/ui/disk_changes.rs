@@ -9,6 +9,7 @@ use crate::cluster::event::DiskRole;
 use crate::cluster::requests::{GiveUpRefused, NeedsReboot};
 use crate::cluster::status::{DataStatus, Hindrance};
 use crate::config::Cluster;
+use crate::config::device::DiskName;
 
 /// The word in JSON.
 pub const fn role_name(role: DiskRole) -> &'static str {
@@ -22,8 +23,8 @@ pub const fn role_name(role: DiskRole) -> &'static str {
 
 /// The index of the data disk that an operator has named by its device or its id.
 pub fn find_disk(cluster: &Cluster, name: &str) -> Option<u8> {
-    let mut disks = cluster.disks();
-    disks.find(|(index, disk)| disk.device == name || name.parse() == Ok(index + 1)).map(|(index, _)| index as u8)
+    let is_named = |index: usize| DiskName::parse(name) == Some(DiskName(index));
+    cluster.disks().find(|(index, disk)| disk.device == name || is_named(*index)).map(|(index, _)| index as u8)
 }
 
 /// Why a node could not join again without a reboot, if it left now. `core` is the core's reason.
@@ -103,7 +104,7 @@ impl Display for Pending<'_> {
             (.., Some(node)) => write!(
                 f,
                 "{} was evicted, and may still register there. Boot that machine, or make sure that it is off and run \
-                 `quorate confirm-off {}` on the coordinator",
+                 `quorate recover confirm-off {}` on the coordinator",
                 WithNames(snapshot, node),
                 snapshot.short_name(node).as_str()
             ),

@@ -55,7 +55,7 @@ pub fn facts<'a>(snapshot: &Snapshot<'a>) -> Facts<'a> {
 }
 
 /// Visits either the notices or all other reasons, until the first error.
-fn each(snapshot: &Snapshot<'_>, notices: bool, visit: &mut dyn FnMut(Reason) -> fmt::Result) -> fmt::Result {
+pub fn each(snapshot: &Snapshot<'_>, notices: bool, visit: &mut dyn FnMut(Reason) -> fmt::Result) -> fmt::Result {
     let mut result = Ok(());
     assess(&facts(snapshot), &mut |reason| {
         if result.is_ok() && notices == (reason.trouble.severity() == Severity::Notice) {

@@ -16,6 +16,7 @@ pub mod password;
 pub(crate) mod printable;
 pub mod query;
 pub(crate) mod refusal;
+pub mod remedies;
 pub mod render;
 pub(crate) mod reply;
 pub mod request;
@@ -23,6 +24,7 @@ pub mod services;
 pub mod snapshot;
 pub(crate) mod topic;
 pub mod usage;
+pub mod words;
 pub mod wrap;
 
 pub use snapshot::{

@@ -93,7 +93,9 @@ fn stays(why: RequestRefused, snapshot: &Snapshot<'_>) -> Refusal {
 impl Display for WithNames<'_, Stay> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self.1 {
-            Stay::InUse => f.write_str("a service or the workload did not stop in time; see `services` and the log."),
+            Stay::InUse => {
+                f.write_str("a service or the workload did not stop in time; see `service list` and the log.")
+            }
             Stay::Needed(RequestRefused::Impeded(impediment)) => WithNames(self.0, impediment).fmt(f),
             Stay::Needed(why) => stays(why, self.0).fmt(f),
         }
@@ -283,15 +285,15 @@ impl Display for Refusal {
                  shell. `reboot now` on this console resets it, as by a power cut.",
             ),
             // No name is suggested: the nearest one may be that of a healthy node.
-            Refusal::NoNode => f.write_str("the configuration has no such node; `nodes` lists them."),
+            Refusal::NoNode => f.write_str("the configuration has no such node; `node list` lists them."),
             Refusal::NoHook => f.write_str(
                 "this agent runs no [[hook]] for 'health' or 'alarm'. A new hook begins with the next agent; see \
-                 `quorate rolling --help`.",
+                 `quorate cluster --help`.",
             ),
-            Refusal::NoDisk => f.write_str("the configuration has no such data disk; `keys` lists them."),
-            Refusal::Disk(_) => f.write_str("see `keys`."),
+            Refusal::NoDisk => f.write_str("the configuration has no such data disk; `disk list` lists them."),
+            Refusal::Disk(_) => f.write_str("see `disk list`."),
             Refusal::SlotIsLost => f.write_str(
-                "that node's slot on the quorum disk is damaged; see `replace-slot` \
+                "that node's slot on the quorum disk is damaged; see `recover replace-slot` \
                 first.",
             ),
             Refusal::SlotIsNotLost => f.write_str(
@@ -311,7 +313,7 @@ impl Display for Refusal {
                  data disk do not count. Start another node first, or `leave now`.",
                 Count(*have as usize, "vote")
             ),
-            Refusal::Service(_) => f.write_str("see `services`."),
+            Refusal::Service(_) => f.write_str("see `service list`."),
             Refusal::AskAt(name) => write!(f, "only the coordinator can do this: run it on {}.", name.as_str()),
             Refusal::Core(why) | Refusal::Stays(why) => match why {
                 RequestRefused::Unknown => Refusal::NoNode.fmt(f),
@@ -323,7 +325,7 @@ impl Display for Refusal {
                      is, or reset that machine.",
                 ),
                 RequestRefused::NotMember => {
-                    f.write_str("that node is not a member; `fences` shows whether it was evicted.")
+                    f.write_str("that node is not a member; `cluster fences` shows whether it was evicted.")
                 }
                 RequestRefused::Votes { have, need } => write!(
                     f,
@@ -334,8 +336,8 @@ impl Display for Refusal {
                 RequestRefused::Leaving => f.write_str("this node is already leaving."),
                 RequestRefused::Pending(node) => write!(
                     f,
-                    "this node already has a request pending to fence node {node} (see `fences`). Retry when it is \
-                     done."
+                    "this node already has a request pending to fence node {node} (see `cluster fences`). Retry when \
+                     it is done."
                 ),
                 RequestRefused::NotCoordinator(_) => f.write_str("no coordinator is waiting for that node."),
                 RequestRefused::NotKeptOut => f.write_str(
@@ -344,7 +346,7 @@ impl Display for Refusal {
                 ),
                 RequestRefused::Runs => f.write_str(
                     "that node is running: this one hears it, with a different configuration. Give both the same one \
-                     (see `nodes`).",
+                     (see `node list`).",
                 ),
                 RequestRefused::NotAwaited => f.write_str(
                     "the cluster is not waiting for confirmation about that node: a disk proves that it is fenced, or \

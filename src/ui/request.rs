@@ -219,11 +219,11 @@ impl Request {
     /// The answer to a request that was accepted.
     pub const fn accepted(self) -> &'static str {
         match self {
-            Request::Fence(_) => "The other members are evicting that node; `fences` shows when it is fenced.",
-            Request::ConfirmOff(_) => "Accepted. `fences` shows when fencing is complete.",
+            Request::Fence(_) => "The other members are evicting that node; `cluster fences` shows when it is fenced.",
+            Request::ConfirmOff(_) => "Accepted. `cluster fences` shows when fencing is complete.",
             Request::ReplaceSlot(_) => "Replacing the slot; `status` shows the result.",
             Request::GiveUp(_) => "The nodes are cutting that disk off; `status` shows when it is given up.",
-            Request::Admit(_) => "The coordinator admits that node; `nodes` shows when it is a member.",
+            Request::Admit(_) => "The coordinator admits that node; `node list` shows when it is a member.",
             Request::Dismiss => "Dismissed on this node. `status` shows the alarms that remain.",
             Request::TestAlarm => "Running the hooks of this node. `status` tells if one fails.",
             Request::ExpectPause(0) => "The announcement has ended.",
@@ -232,7 +232,7 @@ impl Request {
                 "This node is leaving; `status` shows the progress."
             }
             Request::Apply(_) => "Reading the file. The result is shown on the consoles and by `config status`.",
-            Request::Service(_) => "Accepted. `services` shows the result.",
+            Request::Service(_) => "Accepted. `service list` shows the result.",
             Request::Reboot | Request::Poweroff => "Shutting down; `status` shows the progress.",
             Request::Reset => "Resetting this machine.",
         }

@@ -284,6 +284,8 @@ pub struct FstabMount {
     pub is_automatic: bool,
     /// The mount table has it.
     pub is_mounted: bool,
+    /// The id of its lockspace, if it is a mounted GFS2.
+    pub lockspace: Option<u32>,
     /// The state that follows from these facts, and from the earlier ones.
     pub info: MountInfo,
 }
@@ -511,6 +513,12 @@ impl<'a> Snapshot<'a> {
     pub fn mounts(&self) -> impl Iterator<Item = (&'a Mount, &'a MountInfo)> + use<'a> {
         let configured = self.agent.cluster.mounts.iter().zip(self.agent.mounts);
         configured.chain(self.agent.fstab.iter().map(|listed| (&listed.mount, &listed.info)))
+    }
+
+    /// The lockspace of a mount, if this node has it and knows which it is.
+    pub fn lockspace_of(&self, mount: &Mount) -> Option<&'a LockspaceInfo> {
+        let id = self.agent.fstab.iter().find(|listed| listed.mount.directory == mount.directory)?.lockspace?;
+        self.agent.lockspaces.iter().find(|lockspace| lockspace.id == id)
     }
 
     /// The file systems that should be mounted and are not, each with its index as a subject of the health.

@@ -3,8 +3,12 @@
 /// A part of the state. Each has a human-readable and a JSON form.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Topic {
-    /// Votes, quorum, gate, and what the node is waiting for.
+    /// Does it work, what is broken, and what to type.
     Status,
+    /// `status -v`: every alarm, the votes, and what the node is waiting for.
+    Details,
+    /// The shared file systems.
+    FileSystems,
     /// Every node.
     Nodes,
     /// The services that fail over.
@@ -37,8 +41,10 @@ pub enum Topic {
 
 impl Topic {
     /// All topics, in the order of `help`.
-    pub const ALL: [Topic; 15] = [
+    pub const ALL: [Topic; 17] = [
         Topic::Status,
+        Topic::Details,
+        Topic::FileSystems,
         Topic::Nodes,
         Topic::Services,
         Topic::View,
@@ -59,6 +65,8 @@ impl Topic {
     pub const fn as_str(self) -> &'static str {
         match self {
             Topic::Status => "status",
+            Topic::Details => "details",
+            Topic::FileSystems => "file-systems",
             Topic::Nodes => "nodes",
             Topic::Services => "services",
             Topic::View => "view",
@@ -79,7 +87,9 @@ impl Topic {
     /// A description for `help`.
     pub const fn summary(self) -> &'static str {
         match self {
-            Topic::Status => "votes, quorum, gate, and what the node waits for",
+            Topic::Status => "health, nodes, file systems and services; -v: all details",
+            Topic::Details => "same as `status -v`",
+            Topic::FileSystems => "the shared file systems, and where they are mounted",
             Topic::Nodes => "every node: online or not, incarnation, last seen",
             Topic::Services => "where each service runs, or why it does not",
             Topic::View => "the view that the members agreed on",

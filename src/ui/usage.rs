@@ -3,6 +3,7 @@
 use core::fmt::{self, Display, Formatter, Write};
 
 use super::topic::Topic;
+use super::words;
 use super::wrap::Wrap;
 use crate::base::nearest::nearest;
 
@@ -33,9 +34,28 @@ pub struct Usage {
 }
 
 impl Usage {
+    /// Whether `help` and Tab offer its word. A former name is not offered.
+    pub fn is_offered(&self) -> bool {
+        words::of_old(self.word).is_none() && self.word != Topic::Details.as_str()
+    }
+
+    /// Its present name.
+    fn name(&self) -> impl Display {
+        fmt::from_fn(|f| match words::of_old(self.word) {
+            Some(alias) => write!(f, "{} {}", alias.noun, alias.verb),
+            None => f.write_str(self.word),
+        })
+    }
+
     /// Writes the answer to `help COMMAND`.
     pub fn explain(&self, out: &mut dyn Write) -> fmt::Result {
-        writeln!(Wrap::new(out, 4), "Usage: {} {}\n  {}", self.word, self.takes, self.does)
+        let out = &mut Wrap::new(out, 4);
+        writeln!(out, "Usage: {} {}", self.name(), self.takes)?;
+        if self.takes != self.does {
+            return writeln!(out, "  {}", self.does);
+        }
+        let verbs = self.next.iter().filter_map(|verb| Some((verb, of(words::of_new(self.word, verb)?.old)?)));
+        verbs.into_iter().try_for_each(|(verb, usage)| writeln!(out, "  {verb:<12} {}", usage.does))
     }
 }
 
@@ -53,11 +73,40 @@ const fn topic(topic: Topic) -> Usage {
     row(Kind::Show, topic.as_str(), "[json]", topic.summary(), &["json"])
 }
 
-const NODE: &str = "NODE, by its name or its number in `nodes`";
+const fn noun(word: &'static str, verbs: &'static str, next: &'static [&'static str]) -> Usage {
+    row(Kind::Show, word, verbs, verbs, next)
+}
+
+const NODE: &str = "NODE, by its name or its number in `node list`";
 
 /// All commands, in the order of `help`.
-pub static WORDS: [Usage; 39] = [
-    topic(Topic::Status),
+pub static WORDS: [Usage; 47] = [
+    row(Kind::Show, Topic::Status.as_str(), "[-v | json]", Topic::Status.summary(), &["-v", "json"]),
+    noun(
+        "node",
+        "list | drain | undrain | fence | admit | expect-pause | leave",
+        &["list", "drain", "undrain", "fence", "admit", "expect-pause", "leave"],
+    ),
+    row(
+        Kind::Change,
+        "service",
+        "list | start NAME [NODE] | move NAME [NODE] [--force] | stop|restart NAME [--force] | freeze|thaw|forget NAME",
+        "list | start | stop | restart | move | freeze | thaw | forget",
+        &["list", "start", "stop", "restart", "move", "freeze", "thaw", "forget"],
+    ),
+    noun("fs", "list | locks | lockspaces", &["list", "locks", "lockspaces"]),
+    noun("disk", "list | reservation", &["list", "reservation"]),
+    noun("cluster", "fences | view | votes | heuristics", &["fences", "view", "votes", "heuristics"]),
+    noun("recover", "confirm-off | replace-slot | give-up", &["confirm-off", "replace-slot", "give-up"]),
+    row(
+        Kind::Show,
+        "explain",
+        "[ID], as `status` shows it in brackets",
+        "an alert, and how to fix it; give its id",
+        &[],
+    ),
+    topic(Topic::Details),
+    topic(Topic::FileSystems),
     topic(Topic::Nodes),
     topic(Topic::Services),
     topic(Topic::View),
@@ -102,15 +151,8 @@ pub static WORDS: [Usage; 39] = [
         "the configuration; `config status`, `config apply FILE`",
         &["show", "status", "apply"],
     ),
-    row(
-        Kind::Change,
-        "service",
-        "start NAME [NODE] | move NAME [NODE] [--force] | stop|restart NAME [--force] | freeze|thaw|forget NAME",
-        "`service start|stop|restart|move|freeze|thaw|forget NAME [NODE]`",
-        &["start", "stop", "restart", "move", "freeze", "thaw", "forget"],
-    ),
-    row(Kind::Change, "drain", "[NODE]", "move all services off this node, or `drain NODE`; asks first", &[]),
-    row(Kind::Change, "undrain", "[NODE]", "let this node run services again, or `undrain NODE`", &[]),
+    row(Kind::Change, "drain", "[NODE]", "move all services off this node, or NODE; asks first", &[]),
+    row(Kind::Change, "undrain", "[NODE]", "let this node run services again, or NODE", &[]),
     row(
         Kind::Change,
         "clusvcadm",
@@ -118,23 +160,29 @@ pub static WORDS: [Usage; 39] = [
         "`service` with the options of RHCS: -e, -d, -r, -R, -Z, -U",
         &["-e", "-d", "-r", "-R", "-Z", "-U"],
     ),
-    row(Kind::Change, "fence", NODE, "evict and fence a member: `fence NODE`; asks first", &[]),
+    row(Kind::Change, "fence", NODE, "evict and fence a member; asks first", &[]),
     row(Kind::Change, "confirm-off", NODE, "DANGER: state that a node which cannot be fenced is off", &[]),
     row(Kind::Change, "replace-slot", NODE, "DANGER: give up a node's damaged slot on the quorum disk", &[]),
     row(Kind::Change, "give-up", "DISK, by its device or id", "DANGER: go on without a data disk that is dead", &[]),
-    row(Kind::Change, "admit", NODE, "admit a node that failed repeatedly: `admit NODE`", &[]),
+    row(Kind::Change, "admit", NODE, "admit a node that failed repeatedly", &[]),
     row(Kind::Change, "test-alarm", "", "run this node's hooks for 'health' and 'alarm' as a test", &[]),
     row(Kind::Change, "dismiss", "", "end this node's alarms about past faults", &[]),
-    row(Kind::Change, "expect-pause", "TIME, up to 10m", "do not evict this node for a pause: `expect-pause 30s`", &[]),
-    row(Kind::Change, "leave", "[now]", "unmount and leave the cluster; `leave now`: even if quorum ends", &["now"]),
+    row(
+        Kind::Change,
+        "expect-pause",
+        "TIME, up to 10m",
+        "do not evict this node for a pause of TIME, such as 30s",
+        &[],
+    ),
+    row(Kind::Change, "leave", "[now]", "unmount and leave the cluster; with now: even if quorum ends", &["now"]),
     row(Kind::Change, "reboot", "[now]", "leave and restart; `reboot now`: reset, as by a power cut", &["now"]),
     row(Kind::Change, "poweroff", "", "leave the cluster and switch this machine off; asks first", &[]),
-    row(Kind::Show, "help", "[COMMAND]", "this list; `help fence`: one command", &[]),
+    row(Kind::Show, "help", "[COMMAND]", "this list; `help node`: one command", &[]),
     row(
         Kind::Console,
         "watch",
-        "COMMAND, one that only shows something, like `watch nodes`",
-        "`watch nodes`, `watch clustat`: every 2 s until a keypress",
+        "COMMAND, one that only shows something, like `watch status`",
+        "`watch status`, `watch clustat`: every 2 s until a keypress",
         &[],
     ),
     row(
@@ -166,10 +214,10 @@ pub fn synonym(line: &str) -> Option<&'static str> {
     let action = |word| ACTIONS.iter().find(|(_, words)| words.contains(&word)).map(|(command, _)| *command);
     let mut words = line.split_ascii_whitespace();
     match (words.next()?, words.next()) {
-        ("service", Some("status" | "list" | "show")) => Some("services"),
+        ("service", Some("status" | "show")) => Some("service list"),
         ("service", Some(word)) => action(word).filter(|command| !command.ends_with(word)),
         ("services", Some(word)) if !word.starts_with('-') && nearest(word, ["json", "help"]).is_none() => {
-            action(word).or(Some("services"))
+            action(word).or(Some("service list"))
         }
         (word, _) => action(word),
     }
@@ -185,7 +233,7 @@ pub fn meant(line: &str, shell: bool) -> Option<&'static str> {
 /// Writes the list of commands. `shell`: for a console.
 pub fn help(shell: bool, out: &mut dyn Write) -> fmt::Result {
     out.write_str("Commands (add `json` for programs):\n")?;
-    let words = WORDS.iter().filter(|usage| shell || usage.kind != Kind::Console);
+    let words = WORDS.iter().filter(|usage| usage.is_offered() && (shell || usage.kind != Kind::Console));
     words.into_iter().try_for_each(|usage| writeln!(out, "  {:<12} {}", usage.word, usage.does))
 }
 
@@ -194,7 +242,8 @@ pub struct Misuse<'a>(pub &'static Usage, pub &'a str);
 
 impl Display for Misuse<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let Misuse(Usage { word, takes, next, .. }, line) = self;
+        let Misuse(usage @ Usage { takes, next, .. }, line) = self;
+        let word = usage.name();
         match *takes {
             "" => write!(f, "Usage: {word}, without arguments")?,
             takes => write!(f, "Usage: {word} {takes}")?,
@@ -227,9 +276,9 @@ mod tests {
     #[test]
     fn wrong_arguments_are_answered_with_the_usage() {
         for (line, want) in [
-            ("fence", "Usage: fence NODE, by its name or its number in `nodes`."),
-            ("status xml", "Usage: status [json]."),
-            ("status jsno", "Usage: status [json]; did you mean `status json`?"),
+            ("fence", "Usage: node fence NODE, by its name or its number in `node list`."),
+            ("status xml", "Usage: status [-v | json]."),
+            ("status jsno", "Usage: status [-v | json]; did you mean `status json`?"),
             ("poweroff now", "Usage: poweroff, without arguments."),
             (
                 "terminal dum",

@@ -62,6 +62,9 @@ const FOR_PAGE: &[Need] = &[
     need("/usr/bin/ip", "iproute2"),
 ];
 
+/// Required by the test of the playbook in docs/guide/debian.md.
+const FOR_PLAYBOOK: &[Need] = &[need("/usr/bin/ansible-playbook", "ansible-core")];
+
 /// Required to build and check our packages.
 const FOR_PACKAGES: &[Need] =
     &[need("/usr/bin/lintian", "lintian"), need("/usr/bin/rpmlint", "rpmlint"), need("/usr/bin/rpmbuild", "rpm")];
@@ -72,7 +75,7 @@ const fn need(path: &'static str, package: &'static str) -> Need {
 
 /// Installs all that `cargo xtask test` needs, at once.
 pub fn ensure_for_tests() -> Result<()> {
-    ensure(&[FOR_IMAGES, FOR_VMS, FOR_DISKS, FOR_RESOURCES, FOR_PACKAGES, FOR_PAGE].concat())
+    ensure(&[FOR_IMAGES, FOR_VMS, FOR_DISKS, FOR_RESOURCES, FOR_PACKAGES, FOR_PAGE, FOR_PLAYBOOK].concat())
 }
 
 /// Ensures that images can be built.

@@ -65,6 +65,6 @@ impl Host {
             return Ok(State::Done);
         }
         let state = if now_ms - since_ms < stop_ms + RECORD_MS { State::Waiting } else { State::Failed };
-        outcome(state, "a service has not stopped; see `quorate services`", out)
+        outcome(state, "a service has not stopped; see `quorate service list`", out)
     }
 }

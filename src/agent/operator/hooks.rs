@@ -25,7 +25,7 @@ use crate::cluster::trace::{ServiceEvent, Trace};
 use crate::config::hook::{Kind, Kinds};
 use crate::config::{Cluster, Hook};
 use crate::drv::os::{clock, program};
-use crate::health::{Severity, Subjects, Trouble, assess};
+use crate::health::{Severity, Subjects, Trouble, Troubles, assess};
 use crate::heuristics::{Outcome, Output};
 use crate::ui::health::{Verdict, counted, facts};
 use crate::ui::level::kind_of;
@@ -38,6 +38,8 @@ use crate::ui::{AgentEvent, Snapshot};
 type Text = String<HOOK_TEXT_BYTES_MAX>;
 const _: () = assert!(HOOK_TEXT_BYTES_MAX >= 3 * NODES_MAX);
 
+/// Room for the ids of all kinds of reasons.
+const REASONS_BYTES_MAX: usize = 640;
 /// A hook that has failed to take the health is tried again after this time. Pagers fail when networks do.
 const RETRY_MS: u64 = 30_000;
 
@@ -56,6 +58,8 @@ struct Notification {
     clock_s: u64,
     /// The health at that time.
     health: Severity,
+    /// The kinds of its reasons.
+    reasons: Troubles,
     /// Description of the event.
     text: Text,
     /// The program runs only if an earlier agent has left a page open.
@@ -83,6 +87,7 @@ impl Notification {
             members: snapshot.members(),
             clock_s: snapshot.agent.clock.unix_ms(snapshot.agent.now_ms).unwrap_or(0) / 1000,
             health: counted(snapshot).troubles().severity(),
+            reasons: counted(snapshot).troubles(),
             text: Text::new(),
             is_only_for_open_page: false,
             is_test: false,
@@ -301,8 +306,8 @@ impl Hooks {
             let text: &dyn fmt::Display =
                 if lasting == Subjects::NONE { &Severity::Notice.verdict() } else { &verdict };
             let notification = Notification::new(snapshot, Kind::Health, self.me, None, format_args!("{text}"));
-            let health = lasting.troubles().severity();
-            hook.push(Notification { health, is_only_for_open_page: !is_news, ..notification });
+            let (health, reasons) = (lasting.troubles().severity(), lasting.troubles());
+            hook.push(Notification { health, reasons, is_only_for_open_page: !is_news, ..notification });
         }
     }
 
@@ -516,10 +521,15 @@ fn start(
         }
         let _ = write!(id, "{}", notification.node);
         let _ = write!(clock_s, "{}", notification.clock_s);
+        let mut reasons = heapless::String::<REASONS_BYTES_MAX>::new();
+        for trouble in notification.reasons.iter() {
+            let _ = write!(reasons, "{}{}", if reasons.is_empty() { "" } else { " " }, trouble.as_str());
+        }
         let environment = [
             ("QUORATE_EVENT", notification.kind.as_str()),
             ("QUORATE_TEXT", &notification.text),
             ("QUORATE_HEALTH", notification.health.verdict()),
+            ("QUORATE_REASONS", &reasons),
             ("QUORATE_NODE", &notification.name),
             ("QUORATE_NODE_ID", &id),
             ("QUORATE_SERVICE", &notification.service),

@@ -217,7 +217,7 @@ impl Desk<'_> {
             SocketQuery::Installed(version) => {
                 self.notes.installed = Some(Version::written(version));
                 let due = format_args!(
-                    "the agent runs version {VERSION} until it is restarted; see `quorate rolling --help`"
+                    "the agent runs version {VERSION} until it is restarted; see `quorate cluster --help`"
                 );
                 let state = if version == VERSION { State::Done } else { State::Waiting };
                 return reply::plain(out, |text| reply::outcome(state, due, text));

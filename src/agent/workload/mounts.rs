@@ -206,11 +206,11 @@ impl Mounts {
         let (directory, age) = (&mount.directory, Age(now_ms.saturating_sub(info.since_ms)));
         match info.state {
             _ if running.unmounts => {
-                log::info!("mount {directory}: still unmounting; `lockspaces` shows what the DLM is waiting for");
+                log::info!("mount {directory}: still unmounting; `fs lockspaces` shows what the DLM is waiting for");
             }
             MountState::Mounting => {
                 log::info!(
-                    "mount {directory}: still mounting after {age}; `lockspaces` shows what the DLM is waiting for"
+                    "mount {directory}: still mounting after {age}; `fs lockspaces` shows what the DLM is waiting for"
                 );
             }
             _ => log::info!("mount {directory}: device {} not found after {age}; still waiting", mount.device),

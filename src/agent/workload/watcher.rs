@@ -146,6 +146,9 @@ fn read(list: &Path, survey: &mut Survey) -> io::Result<()> {
         // Of several mounts on one directory, the last one hides the others.
         if let Some(index) = lines.iter().position(|line| mounted.is_on(&line.directory)) {
             survey.listed[index].is_mounted = is_of_kind(mounted.kind, &lines[index].kind);
+            if mounted.kind == "gfs2" {
+                survey.listed[index].lockspace = gfs2::lockspace_of(mounted, gfs2::SYSFS.as_ref()).map(|it| it.id());
+            }
         }
         if survey.without_panic.is_none() && gfs2::lacks_panic(mounted, gfs2::SYSFS.as_ref()) {
             survey.without_panic = Some(beginning(&mounted.directory().to_string_lossy()));
@@ -166,7 +169,7 @@ fn unmounted(line: &Line) -> FstabMount {
         options: beginning(&line.options),
     };
     let info = MountInfo { state: MountState::Waiting(MountWait::Gate), since_ms: 0 };
-    FstabMount { mount, is_automatic: line.is_automatic(), is_mounted: false, info }
+    FstabMount { mount, is_automatic: line.is_automatic(), is_mounted: false, lockspace: None, info }
 }
 
 /// As much of the text as fits.

@@ -48,7 +48,7 @@ pub use services::warnings;
 pub use warnings::unfit_for_image;
 
 /// Path of the configuration in an image.
-const INSTALLED: &str = "/etc/quorate/config";
+pub(super) const INSTALLED: &str = "/etc/quorate/config";
 
 /// Write, check, compare and apply configurations.
 #[derive(FromArgs, ArgsInfo, Debug)]

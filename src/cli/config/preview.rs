@@ -37,7 +37,10 @@ fn warning(name: &str, next: &Cluster, present: &Services) -> Option<String> {
     if warned.is_empty() {
         return None;
     }
-    Some(format!("Warning: at present {name} may fail to start on {}. `quorate services` says why.", warned.join(", ")))
+    Some(format!(
+        "Warning: at present {name} may fail to start on {}. `quorate service list` says why.",
+        warned.join(", ")
+    ))
 }
 
 /// The name of each service that the change starts, restarts or moves, and the effect on it.

@@ -1,4 +1,4 @@
-//! `quorate fence`, `leave` and the other requests about nodes,
+//! `quorate node fence`, `leave` and the other requests about nodes,
 //! which are confirmed on the terminal, sent to the agent, and waited for.
 
 use std::time::Instant;
@@ -118,7 +118,8 @@ impl GiveUpCommand {
     }
 
     fn give_up(&self, agent: Client<'_>) -> Result<Exit, Failure> {
-        let disk = word(&self.disk).ok_or((Exit::Usage, "that cannot be a disk; `quorate keys` lists them".into()))?;
+        let disk =
+            word(&self.disk).ok_or((Exit::Usage, "that cannot be a disk; `quorate disk list` lists them".into()))?;
         send(agent, Request::GiveUp(disk), self.yes)?;
         let reply: Reply = Wait::new(Self::TOOL, self.timeout).until_done(agent, || SocketQuery::GivenUp(disk))?;
         print_text(reply.text);
@@ -295,9 +296,10 @@ impl LeaveCommand {
         let mut wait = Wait::new(tool, self.timeout.unwrap_or(u64::MAX));
         let left: Reply<Left> = wait.until_done(agent, || SocketQuery::Left).map_err(|(exit, why)| match exit {
             // After a successful leave the agent lingers to report it, so this exit is unexpected.
-            Exit::NoAgent => {
-                (exit, format!("{why}; it exited before confirming that this node left; see `fences` on another node"))
-            }
+            Exit::NoAgent => (
+                exit,
+                format!("{why}; it exited before confirming that this node left; see `cluster fences` on another node"),
+            ),
             _ => (exit, why),
         })?;
         if left.into_value()?.exits {
@@ -310,7 +312,7 @@ impl LeaveCommand {
 }
 
 fn name(text: &str) -> Result<NodeName, Failure> {
-    word(text).ok_or_else(|| (Exit::Usage, format!("`{text}` cannot be a node's name; `quorate nodes` lists them")))
+    word(text).ok_or_else(|| (Exit::Usage, format!("`{text}` cannot be a node's name; `quorate node list` lists them")))
 }
 
 /// A request is a line of words.

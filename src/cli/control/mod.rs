@@ -2,6 +2,7 @@
 
 pub(super) mod ask;
 pub(crate) mod check;
+pub(crate) mod explain;
 pub(crate) mod follow;
 pub(crate) mod membership;
 pub(crate) mod service;

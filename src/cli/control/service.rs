@@ -3,6 +3,7 @@
 use argh::{ArgsInfo, FromArgs};
 
 use super::membership::{show_consequences, submit};
+use super::show::ServicesCommand;
 use crate::api::{Client, Exit, Failure, Reply};
 use crate::cli::term::{Wait, confirm, finish, print_text};
 use crate::ui::query::SocketQuery;
@@ -48,8 +49,10 @@ macro_rules! request {
     };
 }
 
-/// Start, stop, restart, move, freeze or thaw a service. Works on any member, asks first if clients may be interrupted,
-/// and returns when it is done. Exit code 1: refused, failed or stuck; 7: timed out, but the request stands.
+/// List, start, stop, restart, move, freeze or thaw services. To add one, write a `[[service]]` into
+/// /etc/quorate/cluster.toml, as `man quorate.toml` describes, and run `quorate setup`.
+/// Each command works on any member, asks first if clients may be interrupted, and returns when it is done. Exit code
+/// 1: refused, failed or stuck; 7: timed out, but the request stands.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "service")]
 pub struct ServiceCommandLine {
@@ -60,6 +63,7 @@ pub struct ServiceCommandLine {
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand)]
 enum Subcommand {
+    List(ServicesCommand),
     Start(Start),
     Stop(Stop),
     Restart(Restart),
@@ -73,6 +77,7 @@ impl ServiceCommandLine {
     /// Sends the request and waits for the result.
     pub fn run(&self) -> Exit {
         match &self.action {
+            Subcommand::List(command) => command.run(),
             Subcommand::Start(command) => command.run(),
             Subcommand::Stop(command) => command.run(),
             Subcommand::Restart(command) => command.run(),

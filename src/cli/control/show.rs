@@ -27,25 +27,47 @@ macro_rules! show {
         impl $command {
             /// Asks the agent and prints its answer.
             pub fn run(&self) -> Exit {
-                let json = if self.json { " json" } else { "" };
-                let request = format!("{}{json}", Topic::$topic.as_str());
-                ask(self.socket.as_deref(), &request, self.quiet)
+                show(Topic::$topic, self.json, self.socket.as_deref(), self.quiet)
             }
         }
     };
 }
 
-show!(
-    StatusCommand,
-    "status",
-    Status,
-    "Show health, quorum, nodes, storage, and what the node waits for. Exit code 1: not quorate."
-);
-show!(NodesCommand, "nodes", Nodes, "Show every node: online or not, incarnation, last seen.");
-show!(ServicesCommand, "services", Services, "Show where each service runs, or why it does not.");
+/// Show cluster health, nodes, file systems and services. Exit code 1: not quorate.
+#[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
+#[argh(subcommand, name = "status")]
+pub struct StatusCommand {
+    /// all alarms, the votes and further details
+    #[argh(switch, short = 'v')]
+    pub verbose: bool,
+    /// one JSON object instead of text
+    #[argh(switch)]
+    pub json: bool,
+    /// print nothing; only the exit code counts
+    #[argh(switch, short = 'q')]
+    pub quiet: bool,
+    /// the agent's socket, if several run (default: the only one)
+    #[argh(option)]
+    pub socket: Option<String>,
+}
+
+impl StatusCommand {
+    /// Asks the agent and prints its answer.
+    pub fn run(&self) -> Exit {
+        let topic = if self.verbose && !self.json { Topic::Details } else { Topic::Status };
+        show(topic, self.json, self.socket.as_deref(), self.quiet)
+    }
+}
+
+fn show(topic: Topic, is_json: bool, socket: Option<&str>, is_quiet: bool) -> Exit {
+    ask(socket, &format!("{}{}", topic.as_str(), if is_json { " json" } else { "" }), is_quiet)
+}
+
+show!(NodesCommand, "list", Nodes, "Show every node: online or not, incarnation, last seen.");
+show!(ServicesCommand, "list", Services, "Show where each service runs, or why it does not.");
 show!(ViewCommand, "view", View, "Show the view that the members agreed on.");
 show!(VotesCommand, "votes", Votes, "Show whose votes count now.");
-show!(KeysCommand, "keys", Keys, "Show the keys registered on the data disks.");
+show!(KeysCommand, "list", Keys, "Show the data disks, with their names and their reservation keys.");
 show!(ReservationCommand, "reservation", Reservation, "Show the reservations on the data disks.");
 show!(
     GateCommand,
@@ -53,9 +75,10 @@ show!(
     Gate,
     "Show whether shared storage may be mounted here, and the mounts. Exit code 1: it must not."
 );
+show!(FileSystemsCommand, "list", FileSystems, "Show the shared file systems, and the nodes that have them mounted.");
 show!(HeuristicsCommand, "heuristics", Heuristics, "Show this node's heuristics and their score.");
 show!(LockspacesCommand, "lockspaces", Lockspaces, "Show the lockspaces of the kernel's DLM, as dlm_tool ls.");
-show!(PlocksCommand, "plocks", Plocks, "Show the POSIX locks on cluster file systems, as dlm_tool plocks.");
+show!(PlocksCommand, "locks", Plocks, "Show the POSIX locks on cluster file systems, as dlm_tool plocks.");
 show!(FencesCommand, "fences", Fences, "Show recent evictions: why, and how long fencing took.");
 show!(StatsCommand, "stats", Stats, "Show CPU time, memory and dropped frames of the agent.");
 show!(QdiskStatusCommand, "status", Qdisk, "Show the quorum disk as this node's agent sees it.");

@@ -12,7 +12,7 @@ use std::path::Path;
 use argh::{ArgsInfo, FromArgs};
 
 use crate::api::{Client, Exit, Failure, socket};
-use crate::base::PrKey;
+use crate::base::{ClusterId, PrKey};
 use crate::cli::term::print_error;
 use crate::drv::disk::emu::EmuDisk;
 use crate::drv::disk::ioc_pr::{PrDevice, Refused};
@@ -403,6 +403,24 @@ pub(in crate::cli) fn has_no_keys(path: &Path) -> Exit {
     judge_keys(
         Disk::open(path, None, None).map_err(Refused::from).and_then(|disk| disk.ask(PrCommand::ReadKeys.into())),
     )
+}
+
+/// Fails unless all keys of a disk are those of this cluster. With `clears` it then removes them and the reservation,
+/// which the caller may only ask for when no node can run.
+pub(in crate::cli) fn own_keys(path: &Path, cluster: ClusterId, clears: bool) -> Result<Exit, Failure> {
+    let disk = Disk::open(path, None, None).map_err(|error| failure(error.into()))?;
+    let PrReply::Keys { keys, .. } = disk.ask(PrCommand::ReadKeys.into()).map_err(failure)? else {
+        return Err((Exit::Device, format!("{} does not list its keys", path.display())));
+    };
+    if let Some(key) = keys.iter().find(|key| key.owner(cluster).is_none()) {
+        return Err((Exit::No, format!("{} has the key {key} of another cluster", path.display())));
+    }
+    // An existing key leaves no foreign one behind if the command is interrupted.
+    if let (Some(key), true) = (keys.first().copied(), clears) {
+        disk.ask(PrCommand::Register { key, aptpl: false }.into()).map_err(failure)?;
+        disk.ask(Request::Clear { key }).map_err(failure)?;
+    }
+    Ok(Exit::Ok)
 }
 
 fn judge_keys(answer: Result<PrReply, Refused>) -> Exit {

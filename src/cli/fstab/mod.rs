@@ -70,6 +70,27 @@ pub fn unprotect_mount_points() -> io::Result<()> {
     mount_points::unprotect_all_but(&[])
 }
 
+/// Turns the shared lines of /etc/fstab into comments, and makes their directories writable again.
+pub fn forget() -> io::Result<()> {
+    let shared = shared_lines()?;
+    if !shared.is_empty() {
+        let is_shared = |line: Line| shared.iter().any(|it| it.directory == as_in_mount_table(&line.directory));
+        let mut text = Vec::new();
+        for row in fs::read(fstab::FILE)?.split_inclusive(|byte| *byte == b'\n') {
+            if fstab::lines(&String::from_utf8_lossy(row)).any(is_shared) {
+                text.extend(b"# Was shared by quorate: ");
+            }
+            text.extend(row);
+        }
+        let draft = Path::new(fstab::FILE).with_extension("quorate");
+        fs::copy(fstab::FILE, &draft)?;
+        fs::write(&draft, text)?;
+        fs::File::open(&draft)?.sync_all()?;
+        fs::rename(draft, fstab::FILE)?;
+    }
+    unprotect_mount_points()
+}
+
 /// The cluster file systems of /etc/fstab and the lines that depend on them, in the form of `fstab::SHARED`.
 fn shared_lines() -> io::Result<Vec<Line>> {
     let bytes = match fs::read(fstab::FILE) {

@@ -75,8 +75,8 @@ fn dlm_tool(socket: Option<&str>, args: &[&str]) -> ExitCode {
         }
         None => refuse(
             "dlm_tool",
-            "the commands are ls [NAME], status and plocks NAME, without options. See also `quorate lockspaces`, and \
-             `quorate confirm-off` for fence_ack",
+            "the commands are ls [NAME], status and plocks NAME, without options. See also `quorate fs lockspaces`, \
+             and `quorate recover confirm-off` for fence_ack",
         ),
     }
 }

@@ -1,7 +1,7 @@
 //! Brings an existing configuration up to date: new nodes, new network interfaces, and the names of disks.
 
 use super::options::SetupCommand;
-use super::propose::{Choices, resolve};
+use super::propose::{Choices, SHARED_GROUP, keys_for_pause, resolve};
 use super::source::{SOURCE, Source};
 use super::step::Plan;
 use super::survey::{Survey, names, network};
@@ -11,7 +11,7 @@ use crate::config::service::Kind;
 use crate::config::{Cluster, Node, defaults};
 
 /// The node that a machine is, by its name, or else its MAC address, or else its IP address.
-pub(super) fn node_of<'a>(cluster: &'a Cluster, machine: &Survey) -> Option<&'a Node> {
+pub(in crate::cli) fn node_of<'a>(cluster: &'a Cluster, machine: &Survey) -> Option<&'a Node> {
     let find = |is_it: &dyn Fn(&Node) -> bool| cluster.nodes.iter().find(|node| is_it(node));
     find(&|node| node.name == machine.name())
         .or_else(|| find(&|node| has_mac(machine, node)))
@@ -32,6 +32,12 @@ pub(super) fn choices(
 ) -> Choices {
     if let (Some(directory), None) = (&options.gfs2, source.note("gfs2").or(source.note("service"))) {
         source.set_note("gfs2", directory);
+        if options.lvm {
+            source.set_note("group", SHARED_GROUP);
+        }
+    }
+    if let Some(seconds) = options.max_pause {
+        tolerate(seconds, cluster, source);
     }
     let first = cluster.nodes[0].addresses[0];
     let note = |key| source.note(key).filter(|_| !options.no_file_system).map(String::from);
@@ -68,14 +74,27 @@ pub(super) fn choices(
             plan.refuse(format!("{option} is {given}, but {SOURCE} has {chosen}. Edit the file, and omit the option."));
         }
     }
-    for (option, differs) in
-        [("--xfs", options.xfs && !choices.is_xfs), ("--no-lvm", options.no_lvm && choices.group.is_some())]
-    {
+    for (option, differs) in [
+        ("--xfs", options.xfs && !choices.is_xfs),
+        ("--no-lvm", options.no_lvm && choices.group.is_some()),
+        ("--lvm", options.lvm && choices.group.is_none()),
+    ] {
         if differs {
             plan.refuse(format!("{SOURCE} was written without {option}. Edit the file, and omit the option."));
         }
     }
     choices
+}
+
+/// Writes the tolerated pause. A fence keeps its time if that is longer already.
+fn tolerate(seconds: u32, cluster: &Cluster, source: &mut Source) {
+    let [(pause, pause_ms), (fence, fence_ms)] = keys_for_pause(seconds);
+    source.edit(&|tables| {
+        tables["timing"][pause] = pause_ms.into();
+        if fence_ms > cluster.timing.fence_timeout_ms {
+            tables["timing"][fence] = fence_ms.into();
+        }
+    });
 }
 
 /// Adds the machines that are not nodes yet, and the MAC addresses of those that were replaced.

@@ -153,10 +153,17 @@ pub(super) fn file_system(choices: &Choices, machines: &[Survey], plan: &mut Pla
     if let Some(why) = bad_mount_point(directory, choices.service.as_deref().unwrap_or(directory)) {
         return plan.refuse(why);
     }
+    if choices.gfs2.is_some() {
+        return gfs2_directory(directory, machines, plan);
+    }
+    refuse_taken(directory, machines, &|machine, _| !machine.has("member"), plan);
+}
+
+/// Refuses a directory with a file system that `is_other`, by its machine and its type.
+fn refuse_taken(directory: &str, machines: &[Survey], is_other: &dyn Fn(&Survey, &str) -> bool, plan: &mut Plan) {
     let is_taken = |machine: &Survey| {
-        let is_other = |kind: &str| !kind.is_empty() && (kind != "gfs2" || choices.gfs2.is_none());
-        !(of_service.is_some() && machine.has("member"))
-            && ["fstab", "mounted"].iter().any(|list| is_other(machine.about(list, directory)))
+        let kinds = ["fstab", "mounted"].map(|list| machine.about(list, directory));
+        kinds.iter().any(|kind| !kind.is_empty() && is_other(machine, kind))
     };
     if let Some(names) = names(machines, &is_taken) {
         plan.refuse(format!(
@@ -164,7 +171,12 @@ pub(super) fn file_system(choices: &Choices, machines: &[Survey], plan: &mut Pla
              choose another directory."
         ));
     }
-    let lacks = |machine: &Survey| choices.gfs2.is_some() && (machine.has("lacks gfs2") || machine.has("lacks dlm"));
+}
+
+/// Checks that a GFS2 can be mounted on this directory.
+pub(super) fn gfs2_directory(directory: &str, machines: &[Survey], plan: &mut Plan) {
+    refuse_taken(directory, machines, &|_, kind| kind != "gfs2", plan);
+    let lacks = |machine: &Survey| machine.has("lacks gfs2") || machine.has("lacks dlm");
     for kernel in machines.iter().filter(|machine| lacks(machine)).map(|machine| machine.one("kernel")) {
         plan.refuse(format!(
             "Kernel {kernel} of {} lacks the modules gfs2 and dlm. Install them (Debian: linux-image-amd64; \
@@ -181,7 +193,7 @@ pub(super) fn has_other_key(machine: &Survey, cluster: &Cluster) -> bool {
 }
 
 /// Refuses machines of another cluster. `cluster` is `None` if there is no file.
-pub(super) fn ownership(machines: &[Survey], cluster: Option<&Cluster>, plan: &mut Plan) {
+pub(in crate::cli) fn ownership(machines: &[Survey], cluster: Option<&Cluster>, plan: &mut Plan) {
     const RELEASE: &str = "remove /etc/quorate/config there, build the initramfs again, and reboot";
     for machine in machines.iter().filter(|machine| machine.has("agent") || !machine.config.is_empty()) {
         let (name, installed, running) = (machine.name(), machine.installed(), machine.running());

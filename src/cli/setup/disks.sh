@@ -1,16 +1,6 @@
-# Prints one fact in each line about this machine's agent and disks. It only
-# reads, and needs nothing beyond Debian's required packages.
+# Follows fact.sh, and prints the facts about this machine's agent and disks. It
+# only reads, and needs nothing beyond Debian's required packages.
 
-# Disks and other machines choose parts of the facts, and must not add one.
-# echo would turn their backslashes into line breaks.
-fact() {
-	case $* in
-	*[[:cntrl:]]*) printf '%s' "$*" | tr '[:cntrl:]' '?' && echo ;;
-	*) printf '%s\n' "$*" ;;
-	esac
-}
-
-fact "name $(uname -n)"
 agent=$(quorate config status --json 2>/dev/null)
 case $? in
 3 | 127) agent= ;;
@@ -60,11 +50,16 @@ for dir in /sys/block/*; do
 	users=$(lsblk -nro NAME,TYPE,MOUNTPOINT "$device") || fact "unread $disk lsblk"
 	printf '%s\n' "$users" | while read -r name kind at; do
 		case $kind:$at in
-		: | disk: | part:) ;;
+		: | disk: | part: | mpath:) ;;
 		*) fact "busy $disk ${at:-$name}" ;;
 		esac
 		[ "$kind" != mpath ] || fact "map $disk"
 	done
+	map=
+	for holder in "$dir"/holders/*; do
+		! grep -qs ^mpath- "$holder/dm/uuid" || map=${holder##*/}
+	done
+	[ -z "$map" ] || fact "path-of $map $disk"
 	# A read would wait for the lost session, which may take ten minutes.
 	if grep -qsx blocked "$dir/device/state"; then
 		fact "unread $disk blkid -p"
@@ -78,8 +73,11 @@ for dir in /sys/block/*; do
 			while read -r number start sectors name; do
 				contents "$disk-part$number" $((start * 512)) $((sectors * 512))
 				fact "partition $disk-part$number $name"
-				grep -qsx "$start" "$dir/$disk$number/start" \
-					"$dir/${disk}p$number/start" || fact "outdated $disk"
+				if [ -n "$map" ]; then
+					grep -qs "^part$number-" /sys/block/"$map"/holders/*/dm/uuid
+				else
+					grep -qsx "$start" "$dir/$disk$number/start" "$dir/${disk}p$number/start"
+				fi || fact "outdated $disk"
 			done
 	)
 	printf '%s\n' "$volumes"
@@ -96,8 +94,13 @@ for dir in /sys/block/*; do
 	esac
 done 2>/dev/null
 [ -n "$blocked" ] ||
-	lvm pvs --foreign --readonly --noheadings --separator ' ' -o vg_name,pv_name 2>/dev/null |
-	sed 's/^ */group /'
+	lvm pvs --foreign --shared --readonly --noheadings --separator ' ' -o pv_name,vg_name 2>/dev/null |
+	while read -r volume group; do
+		# The name of a map may differ between machines.
+		uuid=$(cat "/sys/class/block/$(basename "$(readlink -f "$volume")")/dm/uuid" 2>/dev/null)
+		case $uuid in mpath-* | part*-mpath-*) volume=/dev/disk/by-id/dm-uuid-$uuid ;; esac
+		fact "group $group $volume"
+	done
 # After the keys were read, udev rereads the partitions, whose devices vanish
 # meanwhile.
 udevadm settle --timeout 30 2>/dev/null

@@ -3,6 +3,7 @@
 use smol::block_on;
 
 use super::amend::node_of;
+use super::lock::{Lock, NoLock};
 use super::source::Source;
 use super::step::{Action, Plan};
 use super::survey::{self, Survey};
@@ -13,52 +14,77 @@ use crate::config::{Cluster, Node};
 use crate::resource::unit::OWNED;
 
 /// The machines that answered, this one first.
-pub(super) struct Hosts {
+pub(in crate::cli) struct Hosts {
     pub links: Vec<Machine>,
     pub surveys: Vec<Survey>,
+    visit: Visit,
+    locks: Vec<Lock>,
+}
+
+/// The work on each machine besides its survey.
+#[derive(Clone, Copy, Default)]
+pub(in crate::cli) struct Visit {
+    /// The machine is locked first, and stays so.
+    pub locks: bool,
+    /// A script that runs before the survey.
+    pub before: &'static str,
+    /// A script that prints further facts.
+    pub more: &'static str,
+}
+
+impl Visit {
+    fn lock(self, link: &Machine) -> Result<Option<Lock>, NoAccess> {
+        self.locks.then(|| Lock::take(link)).transpose().map_err(|why| match why {
+            NoLock::Held(text) => NoAccess::Refused(text),
+            NoLock::Failed(why) => NoAccess::Absent(cannot_survey(link.name(), &why)),
+        })
+    }
 }
 
 impl Hosts {
     /// Surveys this machine and the given ones.
-    pub fn survey(given: &[String], plan: &mut Plan) -> Result<Hosts, String> {
-        let output =
-            block_on(survey::everything(&Machine::local())).map_err(|why| cannot_survey("this machine", &why))?;
-        let own = Survey::parse("", &output);
+    pub fn survey(given: &[String], visit: Visit, plan: &mut Plan) -> Result<Hosts, String> {
+        let local = Machine::local();
+        let locks = visit.lock(&local)?.into_iter().collect();
+        let output = block_on(survey::everything(&local, visit.before, visit.more));
+        let own = Survey::parse("", &output.map_err(|why| cannot_survey("this machine", &why))?);
         let is_own = |host: &str| {
             let host = host.rsplit('@').next().unwrap_or(host);
             ["localhost", own.name(), own.one("name")].contains(&host)
                 || host.parse().is_ok_and(|ip| own.address(ip).is_some())
         };
         let others: Vec<String> = given.iter().filter(|host| !is_own(host)).cloned().collect();
-        let mut hosts = Hosts { links: vec![Machine::local()], surveys: vec![own] };
+        let mut hosts = Hosts { links: vec![local], surveys: vec![own], visit, locks };
         hosts.add(&others).into_iter().for_each(|why| plan.refuse(why.into()));
         Ok(hosts)
     }
 
-    /// Surveys the remaining nodes of a configuration. A running cluster can be changed while some are off.
-    pub fn add_nodes(&mut self, given: &[String], cluster: &Cluster, source: &Source, plan: &mut Plan) {
-        let mut hosts = Vec::new();
-        for node in &cluster.nodes {
-            if self.surveys.iter().any(|machine| node_of(cluster, machine).is_some_and(|own| own.id == node.id)) {
-                continue;
-            }
-            hosts.push(source.login(node));
-        }
+    /// Surveys the remaining nodes of a configuration. Returns the sentences about those that do not answer.
+    pub fn add_nodes(&mut self, given: &[String], cluster: &Cluster, source: &Source, plan: &mut Plan) -> Vec<String> {
+        let mut hosts: Vec<String> = self.missing(cluster).into_iter().map(|node| source.login(node)).collect();
         hosts.retain(|host| !given.contains(host));
-        let failures = self.add(&hosts);
-        let is_running = self.surveys.iter().any(|machine| machine.has("member"));
-        for failure in failures {
+        let mut absent = Vec::new();
+        for failure in self.add(&hosts) {
             match failure {
-                NoAccess::Absent(why) if is_running => {
-                    plan.warn(format!("{why} It is left out: run `quorate setup` again when it is back."));
-                }
-                failure => plan.refuse(failure.into()),
+                NoAccess::Absent(why) => absent.push(why),
+                NoAccess::Refused(why) => plan.refuse(why),
             }
         }
+        absent
     }
 
-    /// Refuses a new mount point that would hide files.
-    pub fn check_mount_point(&self, directory: &str, plan: &mut Plan) {
+    /// The nodes that were not surveyed.
+    pub fn missing<'a>(&self, cluster: &'a Cluster) -> Vec<&'a Node> {
+        cluster.nodes.iter().filter(|node| self.position(cluster, node).is_none()).collect()
+    }
+
+    /// The index of a node's machine.
+    pub fn position(&self, cluster: &Cluster, node: &Node) -> Option<usize> {
+        self.surveys.iter().position(|machine| node_of(cluster, machine).is_some_and(|own| own.id == node.id))
+    }
+
+    /// Refuses a new mount point that would hide files. A member is examined only if the mount `is_asked_for` now.
+    pub fn check_mount_point(&self, directory: &str, is_asked_for: bool, plan: &mut Plan) {
         // Another check refuses a directory that find would take for an option.
         if !directory.starts_with('/') {
             return;
@@ -67,7 +93,7 @@ impl Hosts {
         let mut occupied = Vec::new();
         for (link, machine) in self.links.iter().zip(&self.surveys) {
             let is_new = ["fstab", "mounted"].iter().all(|list| machine.about(list, directory).is_empty());
-            if !is_new || machine.has("member") {
+            if !is_new || (machine.has("member") && !is_asked_for) {
                 continue;
             }
             let name = machine.name();
@@ -175,12 +201,13 @@ impl Hosts {
         let (mut links, mut failures) = (Vec::new(), Vec::new());
         // One after the other, since each may ask for a password.
         for host in hosts {
-            match Machine::connect(host) {
+            match Machine::connect(host).and_then(|link| self.lock(link)) {
                 Ok(link) => links.push(link),
                 Err(why) => failures.push(why),
             }
         }
-        let outcomes = tasks::all(links.iter().map(survey::everything));
+        let Visit { before, more, .. } = self.visit;
+        let outcomes = tasks::all(links.iter().map(|link| survey::everything(link, before, more)));
         for (link, outcome) in links.into_iter().zip(outcomes) {
             match outcome {
                 Ok(output) => failures.extend(self.push(link, &output).map_err(NoAccess::Refused).err()),
@@ -189,6 +216,17 @@ impl Hosts {
             }
         }
         failures
+    }
+
+    fn lock(&mut self, link: Machine) -> Result<Machine, NoAccess> {
+        let lock = self.visit.lock(&link).map_err(|why| match why {
+            NoAccess::Refused(why) => {
+                NoAccess::Refused(format!("{why} Also make sure that no machine is named twice."))
+            }
+            absent => absent,
+        })?;
+        self.locks.extend(lock);
+        Ok(link)
     }
 
     fn push(&mut self, link: Machine, output: &str) -> Result<(), String> {
@@ -210,8 +248,29 @@ impl Hosts {
 
     /// Surveys agents and disks again.
     pub fn disks_now(&self) -> Result<Vec<Survey>, String> {
+        self.parse(tasks::all(self.links.iter().map(survey::disks)))
+    }
+
+    /// Surveys everything again, with the further facts of a script.
+    pub fn everything_now(&self, more: &str) -> Result<Vec<Survey>, String> {
+        self.parse(tasks::all(self.links.iter().map(|link| survey::everything(link, "", more))))
+    }
+
+    /// Adds the facts that a script prints on each machine. A machine on which it fails is a problem.
+    pub fn learn(&mut self, script: &dyn Fn(&Survey) -> String, plan: &mut Plan) {
+        let scripts: Vec<String> = self.surveys.iter().map(script).collect();
+        let outcomes = tasks::all(self.links.iter().zip(&scripts).map(|(link, script)| link.run(script, 60)));
+        for (machine, outcome) in self.surveys.iter_mut().zip(outcomes) {
+            match outcome {
+                Ok(output) => machine.extend(&output),
+                Err(why) => plan.refuse(cannot_survey(machine.name(), &why)),
+            }
+        }
+    }
+
+    fn parse(&self, outcomes: Vec<Result<String, String>>) -> Result<Vec<Survey>, String> {
         let mut surveys = Vec::new();
-        for (old, outcome) in self.surveys.iter().zip(tasks::all(self.links.iter().map(survey::disks))) {
+        for (old, outcome) in self.surveys.iter().zip(outcomes) {
             surveys.push(Survey::parse(&old.host, &outcome.map_err(|why| cannot_survey(old.name(), &why))?));
         }
         Ok(surveys)

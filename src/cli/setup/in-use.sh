@@ -8,7 +8,7 @@ for device; do
 		case $kind in
 		'') continue ;;
 		disk | part | mpath | loop) ;;
-		*) echo "use $name is active" ;;
+		*) [ "$device" -ef "/dev/$node" ] || echo "use $name is active" ;;
 		esac
 		# After `umount --lazy`, only the driver still knows the file system.
 		if [ -n "$at" ] || grep -qs " $number /" /proc/[0-9]*/mountinfo ||

@@ -16,7 +16,7 @@ fact "hypervisor $(systemd-detect-virt)"
 	END { for (stream in logs) if (logs[stream]) print "sudo-records" }'
 quorate version
 [ ! -e /var/lib/dpkg/info/quorate.list ] || echo packaged
-for program in apt-get dnf zypper lvm mkfs.gfs2 mkfs.ext4 mkfs.xfs sfdisk nft semodule; do
+for program in apt-get dnf zypper lvm lvmlockd multipath mkfs.gfs2 mkfs.ocfs2 mkfs.ext4 mkfs.xfs sfdisk nft semodule; do
 	command -v $program >/dev/null || fact "lacks $program"
 done
 for module in dlm gfs2; do
@@ -24,6 +24,9 @@ for module in dlm gfs2; do
 done
 grep -hxE 'pacemakerd|dlm_controld|sbd' /proc/[0-9]*/comm | sed 's/^/rival /;q'
 grep -hxE 'corosync|firewalld' /proc/[0-9]*/comm | sed 's/^/runs /'
+! lvm config --typeconfig full global/use_lvmlockd | grep -q =1 || echo uses-lvmlockd
+grep -lE '^\s*reservation_key' /etc/multipath.conf /etc/multipath/conf.d/*.conf | sed 's/^/registers /'
+sed -n 's/^\s*wwid /waits-for /p' /etc/multipath/conf.d/quorate-disks.conf
 fact "system-id $(lvm systemid | sed 's/.*: *//')"
 
 for session in /sys/class/iscsi_session/*; do
@@ -133,6 +136,7 @@ for script in init-bottom/dropbear local-bottom/clevis; do
 done
 
 [ -z "$agent" ] || fact "gate $(quorate gate --json)"
+[ -z "$agent" ] || fact "nodes $(quorate nodes --json)"
 [ -z "$agent" ] || quorate wait --disks --timeout 0 || [ $? != 7 ] || echo disk-pending
 service=$(sed -n 's/^# setup: service = \([^:]*\):.*/\1/p' /etc/quorate/cluster.toml)
 if [ -n "$agent" ] && [ -n "$service" ]; then
@@ -166,9 +170,12 @@ for image in /boot/initr*-"$kernel" /boot/initr*-"$kernel".img; do
 	done
 done
 awk '$1 !~ /^#/ && NF > 2 { print "fstab", $2, $3 }' /etc/fstab
+[ ! -s /etc/quorate/config ] || sed 's/^/shared /' /run/quorate/fstab
+! stat -c %i /sys/fs/gfs2/* | grep -qxFf /run/quorate/old-mounts || echo old-mounts
 grep ^/dev/ /proc/mounts | while read -r device at kind _; do
 	fact "mounted $at $kind"
 	[ "$kind" = gfs2 ] || continue
 	dd if="$device" iflag=nocache count=0
+	fact "bytes $at $(blockdev --getsize64 "$device")"
 	fact "journals $at $(gfs2_edit -p jindex "$device" | grep -c ' journal[0-9]')"
 done

@@ -3,10 +3,14 @@
 //! A run surveys the machines without changing them (`hosts`, `survey`, `probe`), derives problems and steps from that
 //! (`plan`), and carries out the steps (`run`). It keeps no state but the configuration itself.
 
-mod amend;
-mod checks;
+pub(super) mod amend;
+pub(super) mod checks;
+pub(super) mod consent;
 mod dlm_guard;
-mod hosts;
+pub(super) mod hosts;
+mod joiners;
+pub(super) mod lock;
+pub(super) mod multipath;
 mod numbering;
 mod options;
 mod outages;
@@ -14,29 +18,28 @@ mod owners;
 mod plan;
 mod ports;
 mod probe;
-mod propose;
+pub(super) mod propose;
 mod removal;
-mod report;
+pub(super) mod report;
 mod run;
 mod source;
 mod step;
-mod storage;
-mod survey;
-mod system;
+pub(super) mod storage;
+pub(super) mod survey;
+pub(super) mod system;
+pub(super) mod volumes;
 
-use std::fs::{self, File};
-use std::io::IsTerminal;
+use std::fs;
 use std::path::Path;
 
 use super::config::{self, Loaded, differences, preview};
 use super::tasks;
-use super::term::{confirm, print_error};
 use crate::api::Exit;
 use crate::api::report::ConfigStatus;
 use crate::api::{Client, Failure};
-use crate::drv::os::lock_file;
-use hosts::Hosts;
-use report::{Report, ask};
+use consent::{Consent, Ending};
+use hosts::{Hosts, Visit};
+use report::{Report, UNCHANGED, ask};
 
 pub use options::{SetupCommand, Start};
 pub use plan::{Goal, Origin, decide};
@@ -46,34 +49,25 @@ pub use source::{SOURCE, Source};
 pub use step::{Action, Format, Plan, Problem, Step};
 pub use survey::Survey;
 
-const LOCK: &str = "/run/quorate-setup.lock";
 /// The time limit of a question to an agent.
 const ANSWER_S: u64 = 60;
-const UNCHANGED: &str = "Nothing was changed.";
 
 impl SetupCommand {
     /// Runs the command on the standard streams.
     pub fn run(mut self) -> Exit {
-        let (report, mut goal) = (Report { json: self.json }, Goal::default());
-        let (exit, text) = self.set_up(&report, &mut goal).unwrap_or_else(|(exit, text)| {
-            if !self.json {
-                print_error(format_args!("quorate setup: {text}"));
-                return (exit, String::new());
-            }
-            report.problem(&Problem { fatal: true, text });
-            (exit, UNCHANGED.into())
-        });
-        if !text.is_empty() {
-            report.done(exit == Exit::Ok, &text, goal.cluster.is_some().then_some(&goal.source));
-        }
-        exit
+        let mut goal = Goal::default();
+        let result = self.set_up(&mut goal);
+        self.consent().report().conclude("quorate setup", result, goal.cluster.is_some().then_some(&goal.source))
+    }
+
+    fn consent(&self) -> Consent {
+        Consent { dry_run: self.dry_run, yes: self.yes, json: self.json }
     }
 
     /// Returns the exit code and the last words. An error means that no plan could be made.
-    fn set_up(&mut self, report: &Report, goal: &mut Goal) -> Result<(Exit, String), Failure> {
+    fn set_up(&mut self, goal: &mut Goal) -> Result<Ending, Failure> {
         self.check_options()?;
-        let _lock = if self.dry_run { None } else { Some(lock()?) };
-        let mut plan = Plan::default();
+        let (report, mut plan) = (self.consent().report(), Plan::default());
         let (origin, hosts) = self.survey(&mut plan)?;
         let machines = &hosts.surveys;
         report.machines(machines);
@@ -81,38 +75,47 @@ impl SetupCommand {
         if !self.json && matches!(origin, Origin::Keys(_)) {
             report.candidates(machines, &goal.choices);
         }
-        let answer =
-            |question: &str, proposal: &str| if self.asks() { ask(question, proposal) } else { proposal.into() };
-        *goal = decide(self, machines, &origin, &answer, &mut plan);
+        *goal = self.plan(&hosts, &origin, &mut plan);
         if self.json {
             report.candidates(machines, &goal.choices);
         }
-        if self.output.is_none() {
-            goal.choices.directory().into_iter().for_each(|directory| hosts.check_mount_point(directory, &mut plan));
-            if let Some(cluster) = &goal.cluster {
-                hosts.check_units(cluster, &mut plan);
-                hosts.check_hooks(cluster, &mut plan);
-                owners::check(&hosts, cluster, &mut plan);
-            }
-            probe::ports(&hosts, goal, &mut plan);
+        if let Err(ending) = self.consent().review(&mut plan, &hosts, goal) {
+            return Ok(ending);
         }
-        plan.problems.iter().for_each(|problem| report.problem(problem));
-        if plan.is_refused() {
-            return Ok((Exit::No, format!("{UNCHANGED} Correct this, and run the command again.")));
-        }
-        self.show_configuration(report, &machines[0], goal);
+        self.show_configuration(&report, &machines[0], goal);
         match &self.output {
             Some(_) if self.dry_run => Ok((Exit::Ok, UNCHANGED.into())),
             Some(path) => {
                 config::write(Path::new(path), goal.source.0.as_bytes())?;
                 Ok((Exit::Ok, format!("Wrote {path}. `quorate setup` makes the cluster that {SOURCE} describes.")))
             }
-            None => Ok(self.carry_out(&plan.steps, &hosts, goal, report)),
+            None => Ok(self.carry_out(&plan, &hosts, goal, &report).map_or_else(|ending| ending, |it| (Exit::Ok, it))),
         }
     }
 
-    fn asks(&self) -> bool {
-        !self.yes && !self.dry_run
+    /// Adds the problems and the steps that bring the machines to a configuration.
+    pub(super) fn plan(&self, hosts: &Hosts, origin: &Origin, plan: &mut Plan) -> Goal {
+        let asks = self.consent().asks();
+        let answer = |question: &str, proposal: &str| if asks { ask(question, proposal) } else { proposal.into() };
+        let goal = decide(self, &hosts.surveys, origin, &answer, plan);
+        if self.output.is_some() {
+            return goal;
+        }
+        let mut directories: Vec<String> = goal.choices.directory().map(String::from).into_iter().collect();
+        let joiners = joiners::Joiners { machines: &hosts.surveys, named: &self.hosts };
+        for line in hosts.surveys.iter().flat_map(|machine| joiners.copies_for(machine)) {
+            directories.push(line.directory.to_string_lossy().into());
+        }
+        directories.sort_unstable();
+        directories.dedup();
+        directories.iter().for_each(|directory| hosts.check_mount_point(directory, false, plan));
+        if let Some(cluster) = &goal.cluster {
+            hosts.check_units(cluster, plan);
+            hosts.check_hooks(cluster, plan);
+            owners::check(hosts, cluster, plan);
+        }
+        probe::ports(hosts, &goal, plan);
+        goal
     }
 
     fn check_options(&mut self) -> Result<(), Failure> {
@@ -123,6 +126,9 @@ impl SetupCommand {
         if self.service.is_none() && (self.address.is_some() || self.xfs || self.no_lvm) {
             return usage("--address, --xfs and --no-lvm belong to --service.");
         }
+        if self.lvm && (self.service.is_some() || self.no_file_system) {
+            return usage("--lvm belongs to a GFS2. A service gets a volume group unless you give --no-lvm.");
+        }
         if let Some(why) = self.address.as_deref().and_then(propose::bad_address) {
             return usage(&format!("--address: {why}"));
         }
@@ -132,12 +138,7 @@ impl SetupCommand {
         if let Some(path) = self.output.as_ref().filter(|path| Path::new(path).exists()) {
             return usage(&format!("{path} exists, and its key may be in use. Edit it, or name another file with -o."));
         }
-        if self.asks() && (self.json || !std::io::stdin().is_terminal()) {
-            return usage("There is no terminal to ask on. Use --dry-run to see the plan, and --yes to accept it.");
-        }
-        if !rustix::process::geteuid().is_root() {
-            return Err((Exit::Permission, "Run it as root.".into()));
-        }
+        self.consent().check()?;
         // Follows links such as those in /dev/disk.
         for disk in [&mut self.data, &mut self.qdisk].into_iter().flatten().filter(|disk| disk.starts_with('/')) {
             if let Ok(path) = fs::canonicalize(&disk) {
@@ -148,12 +149,20 @@ impl SetupCommand {
     }
 
     fn survey(&mut self, plan: &mut Plan) -> Result<(Origin, Hosts), Failure> {
+        let visit = Visit { locks: !self.dry_run, ..Visit::default() };
         if self.output.is_none() && Path::new(SOURCE).exists() {
             let Loaded { cluster, warnings, .. } = config::load_and_warn(Path::new(SOURCE))?;
             warnings.iter().for_each(|warning| plan.warn(format!("{SOURCE}: {warning}")));
             let source = Source(fs::read_to_string(SOURCE).map_err(|why| (Exit::Config, format!("{SOURCE}: {why}")))?);
-            let mut hosts = Hosts::survey(&self.hosts, plan).map_err(|why| (Exit::No, why))?;
-            hosts.add_nodes(&self.hosts, &cluster, &source, plan);
+            let mut hosts = Hosts::survey(&self.hosts, visit, plan).map_err(|why| (Exit::No, why))?;
+            for why in hosts.add_nodes(&self.hosts, &cluster, &source, plan) {
+                // A running cluster can be changed while some nodes are off.
+                if hosts.surveys.iter().any(|machine| machine.has("member")) {
+                    plan.warn(format!("{why} It is left out: run `quorate setup` again when it is back."));
+                } else {
+                    plan.refuse(why);
+                }
+            }
             // A stale file is refused later. It lacks the nodes that were added since, and removes none.
             let is_ahead = |machine: &Survey| machine.running().is_some_and(|it| it.active.version > cluster.version);
             if !(config::version::is_in(&source.0) && hosts.surveys.iter().any(is_ahead)) {
@@ -162,11 +171,11 @@ impl SetupCommand {
             }
             return Ok((Origin::File(source.0), hosts));
         }
-        if self.hosts.is_empty() && self.asks() {
+        if self.hosts.is_empty() && self.consent().asks() {
             let answer = ask("The other machines, as HOST or USER@HOST", "");
             self.hosts = answer.split([' ', ',']).filter(|host| !host.is_empty()).map(String::from).collect();
         }
-        let hosts = Hosts::survey(&self.hosts, plan).map_err(|why| (Exit::No, why))?;
+        let hosts = Hosts::survey(&self.hosts, visit, plan).map_err(|why| (Exit::No, why))?;
         if hosts.surveys.len() == 1 && !plan.is_refused() {
             let why = format!("There is no {SOURCE} yet. Name the other machines: `quorate setup node2 node3`.");
             return Err((Exit::Usage, why));
@@ -175,7 +184,7 @@ impl SetupCommand {
     }
 
     /// Shows the changes to an installed configuration, or in a dry run the whole of a new one.
-    fn show_configuration(&self, report: &Report, own: &Survey, goal: &Goal) {
+    pub(super) fn show_configuration(&self, report: &Report, own: &Survey, goal: &Goal) {
         match (own.installed(), &goal.cluster) {
             (Some(before), Some(after)) if before != *after => {
                 let mut lines = differences(&before, after);
@@ -189,32 +198,31 @@ impl SetupCommand {
         }
     }
 
-    fn carry_out(&self, steps: &[Step], hosts: &Hosts, goal: &mut Goal, report: &Report) -> (Exit, String) {
+    /// Returns the last words.
+    fn carry_out(&self, plan: &Plan, hosts: &Hosts, goal: &mut Goal, report: &Report) -> Result<String, Ending> {
         let names = survey::names(&hosts.surveys, &|_| true).unwrap_or_default();
-        let Some(last) = steps.last() else {
-            return (Exit::Ok, restart_advice(hosts).unwrap_or(format!("Nothing is left to do on {names}.")));
+        let Some(last) = plan.steps.last() else {
+            return Ok(restart_advice(hosts).unwrap_or(format!("Nothing is left to do on {names}.")));
         };
         goal.cluster.iter().for_each(|cluster| report.agents(&hosts.surveys, cluster));
-        report.plan(steps, &hosts.surveys, self.dry_run);
-        if self.dry_run {
-            return (Exit::Ok, format!("This was a dry run. {UNCHANGED}"));
+        report.plan(&plan.steps, &hosts.surveys, self.dry_run);
+        if !plan.downtime.is_empty() {
+            report.downtime(&plan.downtime);
         }
-        if self.asks() && confirm().is_err() {
-            return (Exit::No, UNCHANGED.into());
-        }
-        if let Err(text) = run::steps(steps, hosts, goal, report) {
-            report.problem(&Problem { fatal: true, text });
-            return (Exit::No, "Correct this, and run the command again: it continues where it stopped.".into());
-        }
+        self.consent().obtain()?;
+        self.consent().run(plan, hosts, goal)?;
         let next = match self.start {
             Start::Later => "Agents that do not run yet start with the next boot, or with `quorate setup`.",
+            _ if last.action == Action::Reboot && goal.choices.shared_group().is_some() => {
+                "This machine reboots now. Then `quorate setup` makes the file system, if that is still missing."
+            }
             _ if last.action == Action::Reboot => "This machine reboots now. Then see `quorate status`.",
-            _ if goal.choices.service.is_some() => "`quorate services` shows where its service runs.",
+            _ if goal.choices.service.is_some() => "`quorate service list` shows where its service runs.",
             _ => "`quorate status` shows its state.",
         };
         let advice = if last.action == Action::Reboot { None } else { restart_advice(hosts) };
         let advice = advice.map_or(String::new(), |advice| format!("\n{advice}"));
-        (Exit::Ok, format!("Cluster {} is set up on {names}.\n{next}{advice}", goal.choices.name))
+        Ok(format!("Cluster {} is set up on {names}.\n{next}{advice}", goal.choices.name))
     }
 }
 
@@ -227,11 +235,5 @@ fn restart_advice(hosts: &Hosts) -> Option<String> {
     }));
     let names = due.into_iter().flatten().collect::<Vec<_>>().join(", ");
     (!names.is_empty())
-        .then(|| format!("Some new settings are not in effect on {names} until you run `quorate rolling restart`."))
-}
-
-/// Keeps a second run on this machine out, until the file is closed.
-fn lock() -> Result<File, Failure> {
-    let file = lock_file::take(Path::new(LOCK)).map_err(|error| (Exit::No, format!("Cannot lock {LOCK}: {error}.")))?;
-    file.ok_or((Exit::No, "Another `quorate setup` runs on this machine. Wait for it.".into()))
+        .then(|| format!("Some new settings are not in effect on {names} until you run `quorate cluster restart`."))
 }

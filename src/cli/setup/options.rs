@@ -2,6 +2,8 @@
 
 use argh::{ArgsInfo, FromArgs};
 
+use crate::ui::request::pause_s;
+
 /// Make a cluster of this machine and others that ssh reaches. If /etc/quorate/cluster.toml exists, bring all nodes
 /// to that file instead: continue, repair, apply a change, or add a node. Only empty disks are ever formatted.
 #[derive(FromArgs, ArgsInfo, Debug, Default)]
@@ -36,6 +38,9 @@ pub struct SetupCommand {
     /// mount a GFS2 in this directory on all nodes (default /storage)
     #[argh(option)]
     pub gfs2: Option<String>,
+    /// put that GFS2 on a logical volume in a shared volume group
+    #[argh(switch)]
+    pub lvm: bool,
     /// instead, as NAME:DIRECTORY, a service with a volume group and an ext4 on one node at a time
     #[argh(option)]
     pub service: Option<String>,
@@ -51,6 +56,13 @@ pub struct SetupCommand {
     /// make no file system
     #[argh(switch)]
     pub no_file_system: bool,
+    /// the longest pause of a machine that is tolerated, such as 10s; a failover begins after this time (default 3s,
+    /// and more on Hyper-V and Azure)
+    #[argh(option, arg_name = "time", from_str_fn(parse_pause))]
+    pub max_pause: Option<u32>,
+    /// if a new node needs a journal, let the other nodes mount again, one after the other
+    #[argh(switch)]
+    pub remount: bool,
     /// the .deb or .rpm for machines without this version (default: a copy of the .deb installed here)
     #[argh(option)]
     pub package: Option<String>,
@@ -84,6 +96,11 @@ pub enum Start {
     Reboot,
     /// With each machine's next boot.
     Later,
+}
+
+/// Returns seconds.
+fn parse_pause(time: &str) -> Result<u32, String> {
+    pause_s(time).filter(|seconds| *seconds > 0).ok_or_else(|| "write a time such as 10s or 1m".into())
 }
 
 fn parse_start(word: &str) -> Result<Start, String> {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use super::multipath;
 use super::step::{Action, Plan};
 use super::survey::{Survey, fields, is_plain, names};
 use super::system::{append, put};
@@ -64,7 +65,7 @@ pub(super) fn keep_online(machines: &[Survey], cluster: &Cluster, plan: &mut Pla
 /// Tells quorate-iscsi.service and the generator which targets have the cluster's disks.
 fn list_targets(machine: &Survey, cluster: &Cluster) -> Option<String> {
     let mut targets = BTreeSet::new();
-    for name in cluster.data.iter().map(|data| &data.device).chain(cluster.qdisk.iter().map(|it| &it.device)) {
+    for name in cluster.devices() {
         let disks = machine.matches(name);
         targets.extend(disks.iter().filter_map(|disk| Some(Session::of(machine, disk)?.target)));
         // The target of a disk or a path that is away is the one that needs a login.
@@ -97,18 +98,24 @@ pub(super) fn why_not_to_wait(cluster: &Cluster) -> Option<String> {
 pub(super) fn wait_for_storage(machines: &[Survey], cluster: &Cluster, plan: &mut Plan) {
     let is_new = |machine: &Survey| machine.installed().is_none();
     if let Some(warning) = why_not_to_wait(cluster) {
-        let shorten = |machine: &Survey| set_timeouts(machine, cluster, DEFAULT_WAIT_S, |it| it.was_lengthened);
+        let shorten = |machine: &Survey| {
+            let maps = multipath::set_wait(machines, machine, cluster, None);
+            set_timeouts(machine, cluster, DEFAULT_WAIT_S, |it| it.was_lengthened, maps)
+        };
         if machines.iter().any(|machine| is_new(machine) || shorten(machine).is_some()) {
             plan.warn(warning);
         }
         plan.on_each(machines, "Let I/O wait only two minutes", Action::Run, &shorten);
         return;
     }
-    let has_others = |machine: &Survey| is_new(machine) && single_paths(machine, cluster).len() < cluster.data.len();
+    let has_others = |machine: &Survey| {
+        let maps = cluster.data.iter().filter(|data| machine.multipath_id(&data.device).is_some()).count();
+        is_new(machine) && single_paths(machine, cluster).len() + maps < cluster.data.len()
+    };
     if let Some(names) = names(machines, &has_others) {
         plan.warn(format!(
-            "A data disk of {names} is not on a single iSCSI path, so its timeouts stay as they are. An outage of the \
-             storage that outlasts them resets the nodes. See {GUIDE}."
+            "A data disk of {names} is neither on iSCSI nor on multipath, so its timeouts stay as they are. An outage \
+             of the storage that outlasts them resets the nodes. See {GUIDE}."
         ));
     }
     for machine in machines {
@@ -123,7 +130,8 @@ pub(super) fn wait_for_storage(machines: &[Survey], cluster: &Cluster, plan: &mu
     }
     let text = "Let I/O wait ten minutes for the storage";
     plan.on_each(machines, text, Action::LengthenTimeouts, &|machine| {
-        set_timeouts(machine, cluster, WAIT_S, |session| !session.waits)
+        let maps = multipath::set_wait(machines, machine, cluster, Some(WAIT_S));
+        set_timeouts(machine, cluster, WAIT_S, |session| !session.waits, maps)
     });
 }
 
@@ -145,9 +153,17 @@ fn bystanders(machine: &Survey, cluster: &Cluster) -> Vec<String> {
     others.filter(|disk| Session::of(machine, disk).is_some_and(changes)).map(|disk| format!("/dev/{disk}")).collect()
 }
 
-fn set_timeouts(machine: &Survey, cluster: &Cluster, seconds: u32, is_due: fn(&Session<'_>) -> bool) -> Option<String> {
+/// `maps` is the command for the disks with several paths.
+fn set_timeouts(
+    machine: &Survey,
+    cluster: &Cluster,
+    seconds: u32,
+    is_due: fn(&Session<'_>) -> bool,
+    maps: String,
+) -> Option<String> {
     let sessions: BTreeSet<_> = single_paths(machine, cluster).into_iter().map(|(_, session)| session).collect();
     let script: String = sessions.into_iter().filter(is_due).map(|session| session.set_timeout(seconds)).collect();
+    let script = script + &maps;
     (!script.is_empty()).then(|| script + "sync -f /etc /var/lib")
 }
 

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use super::amend::{self, node_of};
 use super::checks::{self, VERSION, has_other_key};
+use super::joiners::Joiners;
 use super::options::{SetupCommand, Start};
 use super::propose::{self, Ask, Choices};
 use super::source::{SOURCE, Source};
@@ -12,7 +13,8 @@ use super::step::{Action, Format, Plan};
 use super::storage::Storage;
 use super::survey::{Survey, digest, names};
 use super::system::{self, append};
-use super::{dlm_guard, numbering, outages};
+use super::volumes::{self, GFS2_OPTIONS};
+use super::{dlm_guard, multipath, numbering, outages};
 use crate::cli::remote::quote;
 use crate::cluster::Settings;
 use crate::cluster::votes::{expected, quorum, votes_of};
@@ -21,11 +23,10 @@ use crate::config::device::lun_of;
 use crate::config::mount::uses_dlm;
 use crate::config::{Cluster, change};
 use crate::disk::Expect;
+use crate::drv::mount::fstab::Line;
 
 /// The package that `repack.sh` builds.
 const REPACKED: &str = "/run/quorate-copy.deb";
-/// The package's generator adds the rest. With `nofail`, the line cannot hold up a boot without the package.
-const GFS2_OPTIONS: &str = "noatime,nosuid,nodev,errors=panic,nofail";
 
 /// The starting point of a configuration.
 pub enum Origin {
@@ -48,6 +49,8 @@ pub struct Goal {
     /// For each network, each machine's address in it.
     pub(super) addresses: Vec<Vec<Option<IpAddr>>>,
     pub(super) is_new: bool,
+    /// The nodes that are off, by the operator's word.
+    pub(in crate::cli) is_off: Vec<String>,
 }
 
 /// Decides on the configuration, and adds problems and steps to `plan`. The first machine is this one.
@@ -59,10 +62,16 @@ pub fn decide(options: &SetupCommand, machines: &[Survey], origin: &Origin, ask:
             // Answers would be in vain, and the proposals suffice to find the remaining mistakes.
             let ask: Ask<'_> = if plan.is_refused() { &|_, proposal| proposal.into() } else { ask };
             let choices = propose::choose(options, machines, ask, plan);
-            Goal { source: propose::write(&choices, machines, keys), choices, is_new: true, ..Goal::default() }
+            Goal {
+                source: propose::write(&choices, options.max_pause, machines, keys),
+                choices,
+                is_new: true,
+                ..Goal::default()
+            }
         }
         Origin::File(text) => amended(options, machines, Source(text.clone()), plan),
     };
+    goal.is_off.clone_from(&options.is_off);
     let cluster = goal.source.cluster();
     for (index, network) in goal.choices.networks().enumerate() {
         let address = |machine| match cluster.as_ref().ok().and_then(|cluster| node_of(cluster, machine)) {
@@ -146,7 +155,11 @@ impl Planner<'_> {
         checks::witness(self.machines, self.cluster, plan);
         self.install(plan);
         self.install_tools(&writes, plan);
+        self.joiners().check(plan);
+        self.joiners().prepare(plan);
+        multipath::make_maps(self.machines, self.cluster, plan);
         self.check_disk(plan);
+        self.joiners().add_journals(self.cluster, self.options.remount, plan);
         system::adapt(self.machines, self.cluster, plan);
         self.routine(plan, |plan| {
             plan.on_each(&self.machines[..1], &format!("Write {SOURCE}"), Action::SendOwnSource, &|own| {
@@ -175,12 +188,23 @@ impl Planner<'_> {
                 });
             }
         });
+        self.joiners().copy_lines(plan);
         self.prepare_mount(plan);
         match self.options.start {
             Start::Now => self.start(plan),
             Start::Reboot => self.reboot(plan),
             Start::Later => {}
         }
+    }
+
+    fn joiners(&self) -> Joiners<'_> {
+        Joiners { machines: self.machines, named: &self.options.hosts }
+    }
+
+    /// Whether the machine needs the line of setup's own GFS2, and gets no copy of it from another node.
+    fn needs_own_line(&self, machine: &Survey) -> bool {
+        let is_own = |line: &Line| line.directory.to_str() == self.storage.choices.gfs2.as_deref();
+        lacks_fstab_line(self.storage.choices, machine) && !self.joiners().copies_for(machine).iter().any(is_own)
     }
 
     /// Whether any node mounts a GFS2 or OCFS2, or is about to.
@@ -210,14 +234,7 @@ impl Planner<'_> {
         let Some(before) = self.machines[0].installed() else { return };
         let failed = self.machines[0].one("service-failed");
         if before.services.iter().any(|service| service.name == failed) {
-            plan.warn(format!("Service {failed} cannot run. `quorate services` says why."));
-        }
-        for node in change::removed(&before, self.cluster) {
-            plan.warn(format!(
-                "{} is removed, but still has the cluster key. Remove the package and /etc/quorate there, or \
-                 delete the machine.",
-                node.name
-            ));
+            plan.warn(format!("Service {failed} cannot run. `quorate service list` says why."));
         }
         // A running cluster refuses such changes by itself.
         let is_stopped = !self.machines.iter().any(|machine| machine.has("member"));
@@ -271,20 +288,14 @@ impl Planner<'_> {
             ("nft", "nftables", &|machine| self.may_use_dlm() && !machine.has("member")),
         ];
         for (program, package, is_needed) in tools {
-            let needs = |machine: &Survey| machine.all("lacks").contains(&program) && is_needed(machine);
-            let install = |machine: &Survey| system::install(machine, package);
-            if let Some(names) = names(self.machines, &|machine| needs(machine) && install(machine).is_none()) {
-                plan.refuse(format!("{program} is missing on {names}, as are apt, dnf and zypper. Install it."));
-            }
-            plan.on_each(self.machines, &format!("Install {package}"), Action::Run, &|machine| {
-                install(machine).filter(|_| needs(machine))
-            });
+            system::require(self.machines, program, package, is_needed, plan);
         }
     }
 
     /// LVM looks only at the disks in its devices file, or in its hints, and another machine has made this group.
     fn show_group(&self, plan: &mut Plan) {
-        let (Some(group), data) = (&self.storage.choices.group, &self.cluster.data[0].device) else { return };
+        let Choices { group: Some(group), gfs2: None, .. } = self.storage.choices else { return };
+        let data = &self.cluster.data[0].device;
         plan.on_each(self.machines, &format!("Show {group} to LVM"), Action::Run, &|machine| {
             let add = format!("[ ! -e /etc/lvm/devices/system.devices ] || lvmdevices --adddev {}", machine.path(data));
             (machine.config.is_empty() && !machine.disk(data).is_empty()).then(|| add + "\npvscan --cache")
@@ -295,7 +306,7 @@ impl Planner<'_> {
     fn check_disk(&self, plan: &mut Plan) {
         let [own, other, ..] = self.machines else { return };
         let unit = lun_of(&self.cluster.data[0].device).0;
-        let (path, is_blank) = (own.path(unit), own.volume(unit).is_some_and(|volume| volume.is_blank()));
+        let (path, is_blank) = (own.title(unit), own.volume(unit).is_some_and(|volume| volume.is_blank()));
         let command = format!("quorate check-disk {path} --with {}", other.host);
         let is_known = own.installed().is_some_and(|installed| installed.data == self.cluster.data);
         if is_blank && !is_known && !self.machines.iter().any(|machine| machine.has("agent")) {
@@ -331,8 +342,7 @@ impl Planner<'_> {
             });
         };
         if let Some(before) = self.machines[at].installed().filter(|before| before.version < self.cluster.version) {
-            let stop = "stop it first: on every node, unmount the shared file systems and run `quorate leave --now`. \
-                        Then run `quorate setup --start reboot`";
+            let stop = "run `quorate cluster stop` first, and then `quorate setup --start reboot`";
             let next = Settings::from_cluster(self.cluster);
             let added = next.nodes.without(Settings::from_cluster(&before).nodes);
             let allowed = change::allowed_or(&before, self.cluster, self.cluster.nodes[0].id, stop);
@@ -386,25 +396,11 @@ impl Planner<'_> {
     }
 
     fn prepare_mount(&self, plan: &mut Plan) {
-        let Some(directory) = &self.storage.choices.gfs2 else { return };
-        let journals = |at: usize| Some((at, self.machines[at].about("journals", directory).parse().ok()?));
-        if let Some((at, present)) = (0..self.machines.len()).filter_map(journals).find(|(_, count)| *count > 0)
-            && let missing @ 1.. = self.cluster.nodes.len().saturating_sub(present)
-        {
-            let mib = self.storage.journal_mib();
-            let command = format!("gfs2_jadd -j {missing} -J {mib} {directory}; sync -f {directory}");
-            plan.on(at, "Add a journal for each new node", Action::Run, command);
-            plan.warn(format!(
-                "A kernel knows only the journals that existed when it mounted. Afterwards unmount and mount \
-                 {directory} on each of the present nodes, one at a time. Until then a failure of a new node blocks \
-                 the file system."
-            ));
-        }
-        let line =
-            append(&format!("LABEL={} {directory} gfs2 {GFS2_OPTIONS} 0 0", self.storage.gfs2_label()), "/etc/fstab");
+        let (Some(directory), None) = (&self.storage.choices.gfs2, self.storage.choices.shared_group()) else { return };
+        let device = format!("LABEL={}", self.storage.gfs2_label());
+        let line = Line { device, directory: directory.into(), kind: "gfs2".into(), options: GFS2_OPTIONS.into() };
         plan.on_each(self.machines, &format!("Add {directory} to /etc/fstab"), Action::Run, &|machine| {
-            lacks_fstab_line(self.storage.choices, machine)
-                .then(|| format!("mkdir -p {directory}\n{line}sync /etc/fstab\nquorate child before-mount {directory}"))
+            self.needs_own_line(machine).then(|| volumes::add_line(&line))
         });
     }
 
@@ -448,12 +444,34 @@ impl Planner<'_> {
             let command = format!("quorate wait --service {service} --fail-early --timeout 300");
             plan.on(0, &format!("Wait for service {service}"), Action::Run, command);
         }
+        self.mount(joins, plan);
+    }
+
+    fn mount(&self, joins: &dyn Fn(&Survey) -> bool, plan: &mut Plan) {
+        let joiners = self.joiners();
+        plan.on_each(self.machines, "Mount the shared file systems", Action::Run, &|machine| {
+            let command = format!(
+                "udevadm trigger --settle -s block\nsystemctl daemon-reload; systemctl start quorate.service\n\
+                 {}quorate wait --mounted --timeout 300",
+                volumes::activation_for(self.machines)
+            );
+            (joins(machine) && joiners.lacks_a_mount(machine)).then_some(command)
+        });
         let Some(directory) = &self.storage.choices.gfs2 else { return };
+        if let Some(group) = self.storage.choices.shared_group() {
+            if self.machines.iter().any(|machine| self.needs_own_line(machine)) {
+                let command = format!("quorate fs create {directory} --disk data1 --group {group}");
+                let text = format!("Make {directory} on the shared volume group {group}");
+                plan.on(0, &text, Action::CreateFileSystem, command);
+            }
+            return;
+        }
         // udev does not notice a label that another machine has written.
         let command =
             format!("udevadm trigger --settle -s block\nsystemctl daemon-reload; systemctl start {directory}");
         plan.on_each(self.machines, &format!("Mount {directory}"), Action::Run, &|machine| {
-            (joins(machine) && machine.about("mounted", directory).is_empty()).then(|| command.clone())
+            let is_due = machine.about("mounted", directory).is_empty() && !joiners.lacks_a_mount(machine);
+            (joins(machine) && is_due).then(|| command.clone())
         });
     }
 

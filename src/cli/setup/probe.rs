@@ -32,7 +32,7 @@ struct Prober<'a> {
 pub(super) fn ports(hosts: &Hosts, goal: &Goal, plan: &mut Plan) {
     for network in (0..goal.addresses.len()).filter(|_| hosts.surveys.iter().any(can_listen)) {
         if let Err(why) = smol::block_on(probe(hosts, goal, network, plan)) {
-            plan.warn(format!("The firewalls were not tested ({why}). `quorate nodes` will show who is online."));
+            plan.warn(format!("The firewalls were not tested ({why}). `quorate node list` will show who is online."));
         }
     }
 }

@@ -18,6 +18,9 @@ const DATA_BYTES_MIN: u64 = 128 << 20;
 /// The UDP port beside a corosync, whose eight links take 5405 to 5412.
 const PORT_BESIDE_COROSYNC: u16 = 5415;
 
+/// The name of a shared volume group, unless the operator chooses one.
+pub(super) const SHARED_GROUP: &str = "shared";
+
 /// A file system in one of these directories would hide the system.
 const SYSTEM_DIRECTORIES: &str = "/bin /boot /dev /etc /lib /proc /root /run /sbin /sys /tmp /usr /var /var/lib";
 
@@ -38,7 +41,7 @@ pub struct Choices {
     pub(super) gfs2: Option<String>,
     /// `NAME:DIRECTORY` of the service whose file system is on the first data disk.
     pub(super) service: Option<String>,
-    /// The volume group below that file system.
+    /// The volume group below the GFS2, or below the file system of that service.
     pub(super) group: Option<String>,
     /// That file system is an xfs, and no ext4.
     pub(super) is_xfs: bool,
@@ -52,6 +55,11 @@ impl Choices {
         [&self.network].into_iter().chain(&self.second_network)
     }
 
+    /// The shared volume group below the GFS2.
+    pub(super) fn shared_group(&self) -> Option<&str> {
+        self.gfs2.as_ref().and(self.group.as_deref())
+    }
+
     /// The mount point of the file system.
     pub(super) fn directory(&self) -> Option<&str> {
         self.gfs2.as_deref().or_else(|| Some(self.service.as_ref()?.split_once(':')?.1))
@@ -59,7 +67,7 @@ impl Choices {
 }
 
 /// A disk that at least one machine sees.
-pub(super) struct Disk<'a> {
+pub(in crate::cli) struct Disk<'a> {
     pub name: String,
     /// The first machine that sees it.
     pub machine: &'a Survey,
@@ -69,7 +77,7 @@ pub(super) struct Disk<'a> {
 }
 
 /// The disks of all machines, except those that one machine uses for itself.
-pub(super) fn disks(machines: &[Survey]) -> Vec<Disk<'_>> {
+pub(in crate::cli) fn disks(machines: &[Survey]) -> Vec<Disk<'_>> {
     let mut found: Vec<Disk<'_>> = Vec::new();
     for machine in machines {
         for (_, name) in machine.disks() {
@@ -117,6 +125,9 @@ pub(super) fn choose(options: &SetupCommand, machines: &[Survey], ask: Ask<'_>, 
             answer if answer.contains(':') => choices.service = Some(answer),
             answer => choices.gfs2 = Some(answer),
         }
+    }
+    if options.lvm && choices.gfs2.is_some() {
+        choices.group = Some(SHARED_GROUP.into());
     }
     if let Some((service, _)) = choices.service.as_ref().and_then(|given| given.split_once(':')) {
         // A file system or a group that exists is kept as it is.
@@ -239,7 +250,7 @@ fn choose_disks(
 ) -> Result<(), String> {
     let (own, mut idle) = (&machines[0], disks(machines));
     idle.retain(|disk| !disk.busy);
-    let shown = |name: &str| if own.volume(name).is_some() { own.path(name) } else { name.into() };
+    let shown = |name: &str| if own.volume(name).is_some() { own.title(name) } else { name.into() };
     let has_our_gfs2 = |disk: &Disk<'_>| {
         let second = disk.machine.volume(&format!("{}-part2", disk.name));
         second.unwrap_or(disk.volume).is_gfs2_of(&choices.name)
@@ -276,12 +287,16 @@ fn choose_disks(
 }
 
 /// The `wwid:` name for a disk as the user has named it.
-pub(super) fn resolve(own: &Survey, given: &str) -> Result<String, String> {
+pub(in crate::cli) fn resolve(own: &Survey, given: &str) -> Result<String, String> {
     if given.starts_with("wwid:") && quote(given) == given {
         return Ok(given.into());
     }
     let (unit, _) = lun_of(given);
-    let found = own.disks().into_iter().find(|(disk, _)| unit.strip_prefix("/dev/") == Some(disk));
+    let is_it = |(disk, name): &(&str, String)| {
+        let node = unit.strip_prefix("/dev/").unwrap_or_default();
+        node == *disk || own.has(&format!("path-of {node} {disk}")) || own.path(name) == unit
+    };
+    let found = own.disks().into_iter().find(is_it);
     match (found, given[unit.len()..].trim_start_matches("-part")) {
         (Some((_, name)), "") => Ok(name),
         (Some((_, name)), number) => Ok(format!("{name}-part{number}")),
@@ -291,26 +306,47 @@ pub(super) fn resolve(own: &Survey, given: &str) -> Result<String, String> {
     }
 }
 
+/// A member that is paused holds a fence up, so the fence gets this much longer than the pause.
+const FENCE_MARGIN_MS: u32 = 10_000;
+
+/// The keys of `[timing]` that tolerate a pause of this length.
+pub(super) fn keys_for_pause(seconds: u32) -> [(&'static str, u32); 2] {
+    [("max_pause_ms", seconds * 1000), ("fence_timeout_ms", seconds * 1000 + FENCE_MARGIN_MS)]
+}
+
 /// The table `[timing]`, if these machines need other values than the defaults.
-fn timing(data: &str, machines: &[Survey]) -> String {
+fn timing(data: &str, machines: &[Survey], max_pause_s: Option<u32>) -> String {
+    let has_paths = machines.iter().any(|machine| machine.multipath_id(data).is_some());
+    let tolerate = |seconds| keys_for_pause(seconds).map(|(key, ms)| format!("{key} = {ms}\n")).concat();
     let mut keys = String::new();
-    if machines.iter().any(|machine| machine.has("azure")) {
-        keys += "# Azure pauses a VM for up to 30 seconds for maintenance.\n\
-                 max_pause_ms = 30000\nfence_timeout_ms = 40000\n";
+    if let Some(seconds) = max_pause_s {
+        keys += &format!("# From `quorate setup --max-pause`.\n{}", tolerate(seconds));
+    } else if machines.iter().any(|machine| machine.has("azure")) {
+        keys += &format!("# Azure pauses a VM for up to 30 seconds for maintenance.\n{}", tolerate(30));
     } else if machines[0].has("hypervisor microsoft") {
         keys += "# Hyper-V pauses a VM for migrations and backups. This tolerates 5 seconds.\nmax_pause_ms = 5000\n";
+    }
+    if has_paths && !keys.contains("fence_timeout_ms") {
+        keys += "# A fence may have to wait for a failover of the paths.\nfence_timeout_ms = 20000\n";
     }
     let is_of_hypervisor = |machine: &Survey| {
         !matches!(machine.one("hypervisor"), "" | "none") && machine.about("iscsi", machine.disk(data)).is_empty()
     };
-    if machines.iter().any(is_of_hypervisor) {
+    if has_paths {
+        keys += "# A failover of the paths looks like a disk that has stalled.\nmax_disk_stall_ms = 60000\n";
+    } else if machines.iter().any(is_of_hypervisor) {
         keys += "# A failover of the host's paths looks like a disk that has stalled.\nmax_disk_stall_ms = 60000\n";
     }
     if keys.is_empty() { keys } else { format!("\n[timing]\n{keys}") }
 }
 
 /// The commented configuration. `keys` are those of the cluster and of the quorum disk.
-pub(super) fn write(choices: &Choices, machines: &[Survey], [key, signing_key]: &[String; 2]) -> Source {
+pub(super) fn write(
+    choices: &Choices,
+    max_pause_s: Option<u32>,
+    machines: &[Survey],
+    [key, signing_key]: &[String; 2],
+) -> Source {
     let (name, data) = (&choices.name, choices.data.concat());
     let port = match machines.iter().any(|machine| machine.has("runs corosync")) {
         true => format!("# The usual port belongs to corosync.\nport = {PORT_BESIDE_COROSYNC}\n"),
@@ -333,9 +369,12 @@ pub(super) fn write(choices: &Choices, machines: &[Survey], [key, signing_key]: 
             heuristic(&choices.network, machines)
         );
     }
-    source.0 += &timing(&data, machines);
+    source.0 += &timing(&data, machines, max_pause_s);
     if let Some(directory) = &choices.gfs2 {
         source.set_note("gfs2", directory);
+    }
+    if let Some(group) = choices.shared_group() {
+        source.set_note("group", group);
     }
     if let Some(given) = &choices.service {
         write_service(given, choices, &mut source);

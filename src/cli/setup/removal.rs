@@ -7,7 +7,7 @@ use super::source::Source;
 use super::step::Plan;
 use super::storage::is_portable;
 use super::survey::{self, Survey};
-use crate::cli::remote::{Machine, quote};
+use crate::cli::remote::Machine;
 use crate::config::{Cluster, Node, change};
 
 const TIMEOUT_S: u64 = 60;
@@ -45,7 +45,14 @@ pub(super) fn check(
         let visit = visit(node, &before, source).unwrap_or_else(Visit::Unknown);
         if let Some(why) = refusal(&node.name, &visit, node.is_in(is_off)) {
             plan.refuse(why);
-        } else if !node.is_in(is_off) {
+            continue;
+        }
+        plan.warn(format!(
+            "{} is removed, but still has the cluster key. Remove the package and /etc/quorate there, or delete the \
+             machine.",
+            node.name
+        ));
+        if !node.is_in(is_off) {
             idle.push(node.name.as_str().into());
         }
     }
@@ -74,7 +81,7 @@ fn refusal(name: &str, visit: &Visit, is_said_off: bool) -> Option<String> {
 fn visit(node: &Node, before: &Cluster, source: &Source) -> Result<Visit, String> {
     let link = Machine::connect(&source.login(node))?;
     let failed = |why| format!("Cannot examine {} ({why}).", link.name());
-    let machine = Survey::parse(link.name(), &block_on(survey::everything(&link)).map_err(failed)?);
+    let machine = Survey::parse(link.name(), &block_on(survey::everything(&link, "", "")).map_err(failed)?);
     if node_of(before, &machine).is_none_or(|found| found.id != node.id) {
         return Err(format!("Another machine answers in its place: {}.", machine.name()));
     }
@@ -83,15 +90,12 @@ fn visit(node: &Node, before: &Cluster, source: &Source) -> Result<Visit, String
     }
     let mut devices = Vec::new();
     for name in before.data.iter().map(|disk| disk.device.as_str()) {
-        if is_portable(name) {
-            devices.extend(machine.matches(name).iter().map(|disk| format!("/dev/{disk}")));
-        } else if name.starts_with('/') {
-            devices.push(quote(name));
-        } else {
+        if !is_portable(name) && !name.starts_with('/') {
             return Err(format!("Setup cannot find the disk {name} there."));
         }
+        devices.extend(machine.paths_to(name));
     }
-    let script = format!("set -- {}\n{}", devices.join(" "), include_str!("in-use.sh"));
+    let script = survey::uses_of(&devices.join(" "));
     let uses = Survey::parse(link.name(), &block_on(link.run(&script, TIMEOUT_S)).map_err(failed)?);
     Ok(if uses.has("use") { Visit::UsesDisk(uses.one("use").into()) } else { Visit::Idle })
 }

@@ -1,4 +1,4 @@
-//! The output of setup, as text or as the JSON lines of docs/reference/status-json.md.
+//! The output of the commands that have a plan, as text or as the JSON lines of docs/reference/status-json.md.
 
 use std::fmt;
 
@@ -8,18 +8,22 @@ use super::source::Source;
 use super::step::{Action, Problem, Step};
 use super::survey::{Survey, names};
 use super::system;
-use crate::cli::term::{print_text, prompt};
+use crate::api::{Exit, Failure};
+use crate::cli::term::{print_error, print_text, prompt};
 use crate::config::Cluster;
 use crate::config::device::same_lun;
 use crate::ui::json::Json;
+use crate::ui::messages::Count;
+
+pub(in crate::cli) const UNCHANGED: &str = "Nothing was changed.";
 
 /// Prints to standard output.
-pub(super) struct Report {
+pub(in crate::cli) struct Report {
     pub json: bool,
 }
 
 /// Asks on the terminal. An empty answer accepts the proposal.
-pub(super) fn ask(question: &str, proposal: &str) -> String {
+pub(in crate::cli) fn ask(question: &str, proposal: &str) -> String {
     let shown = if proposal.is_empty() { String::new() } else { format!(" [{proposal}]") };
     Some(prompt(&format!("{question}{shown}: "))).filter(|answer| !answer.is_empty()).unwrap_or(proposal.into())
 }
@@ -80,10 +84,13 @@ impl Report {
         self.print("Disks:");
         for disk in propose::disks(machines) {
             let (name, bytes, shared) = (disk.name.as_str(), disk.volume.bytes, disk.seen_by == machines.len().max(2));
-            let (path, model) = (disk.machine.path(name), disk.machine.about_volume("model", name));
+            let (path, model) = (disk.machine.title(name), disk.machine.about_volume("model", name));
             let size = if bytes < 10 << 30 { format!("{} MiB", bytes >> 20) } else { format!("{} GiB", bytes >> 30) };
             let seers = names(machines, &|machine| !shared && machine.volume(name).is_some());
-            let seers = seers.map_or("shared".into(), |names| format!("only on {names}"));
+            let mut seers = seers.map_or("shared".into(), |names| format!("only on {names}"));
+            if disk.machine.multipath_id(name).is_some() {
+                seers += &format!(", {}", Count(disk.machine.matches(name).len(), "path"));
+            }
             let state = match (disk.busy, disk.volume.is_blank()) {
                 (true, _) => "in use".into(),
                 (false, true) => "empty".into(),
@@ -115,6 +122,45 @@ impl Report {
             let Some(node) = node_of(cluster, machine) else { continue };
             self.print(&format!("The agent of {} {}.", node.name, system::describe(machine, node)));
         }
+    }
+
+    /// Prints a paragraph, or an object of this kind with its text.
+    pub fn say(&self, kind: &str, text: &str) {
+        self.print(text);
+        self.object(kind, text, &|_| Ok(()));
+    }
+
+    /// Says what a step is doing.
+    pub fn progress(&self, text: &str) {
+        self.print(&format!("    {text}"));
+        self.object("progress", text, &|_| Ok(()));
+    }
+
+    /// Says what a plan interrupts.
+    pub fn downtime(&self, sentences: &[String]) {
+        self.print(&format!("Downtime: {}", if sentences.is_empty() { "none.".into() } else { sentences.join(" ") }));
+        sentences.iter().for_each(|text| self.object("downtime", text, &|_| Ok(())));
+    }
+
+    /// Prints the last words of a command, and returns its exit code. An error means that no plan could be made.
+    pub fn conclude(&self, tool: &str, result: Result<(Exit, String), Failure>, source: Option<&Source>) -> Exit {
+        let (exit, text) = match result {
+            Ok(ending) => ending,
+            Err((exit, text)) if self.json => {
+                self.problem(&Problem { fatal: true, text });
+                (exit, UNCHANGED.into())
+            }
+            Err((exit, text)) => {
+                print_error(format_args!("{tool}: {text}"));
+                return exit;
+            }
+        };
+        self.print(&text);
+        self.object("done", &text, &|json| {
+            json.flag("ok", exit == Exit::Ok)?;
+            json.maybe_text("configuration", source.map(Source::without_secrets).as_deref())
+        });
+        exit
     }
 
     pub fn problem(&self, Problem { fatal, text }: &Problem) {
@@ -150,14 +196,6 @@ impl Report {
             json.number("step", at as u64 + 1)?;
             json.number("steps", steps.len() as u64)?;
             json.text("state", state)
-        });
-    }
-
-    pub fn done(&self, ok: bool, text: &str, source: Option<&Source>) {
-        self.print(text);
-        self.object("done", text, &|json| {
-            json.flag("ok", ok)?;
-            json.maybe_text("configuration", source.map(Source::without_secrets).as_deref())
         });
     }
 }

@@ -3,37 +3,33 @@
 use std::time::{Duration, Instant};
 
 use super::hosts::Hosts;
-use super::outages;
 use super::plan::Goal;
 use super::report::Report;
 use super::source::SOURCE;
 use super::step::{Action, Plan, Problem, Step};
 use super::storage::Storage;
+use super::survey::Survey;
+use super::volumes::{self, NewFileSystem, Volumes};
+use super::{lock, outages};
 use crate::cli::disk::check_disk;
+use crate::cli::rolling::{Round, Task};
 use crate::cli::tasks;
 
 const STEP_TIMEOUT_S: u64 = 1800;
+/// A year.
+const NO_LIMIT_S: u64 = 365 * 86_400;
+/// The interval of the lines that say that a step still runs.
+const PROGRESS: Duration = Duration::from_secs(10);
 const REBOOT_TIMEOUT: Duration = Duration::from_secs(900);
 /// The number of last lines of a failed command that are shown.
 const COMPLAINT_LINES: usize = 8;
 
 /// Runs the steps in order, up to the first that fails.
-pub(super) fn steps(steps: &[Step], hosts: &Hosts, goal: &mut Goal, report: &Report) -> Result<(), String> {
+pub(in crate::cli) fn steps(steps: &[Step], hosts: &Hosts, goal: &mut Goal, report: &Report) -> Result<(), String> {
     let last_format = steps.iter().rposition(Step::formats);
     for (at, step) in steps.iter().enumerate() {
         report.step(steps, at, "running");
-        let mut done = match &step.action {
-            Action::CheckDisk(disk) => test_disk(disk, hosts, goal, report),
-            Action::Format(_) => expect_format(Some(step), hosts, goal).and_then(|()| commands(step, hosts, goal)),
-            Action::Reboot => {
-                commands(step, hosts, goal).and_then(|()| await_reboot(step.commands[0].0, hosts, report))
-            }
-            Action::LengthenTimeouts if let Some(text) = outages::why_not_to_wait(&*goal.source.cluster()?) => {
-                report.problem(&Problem { fatal: false, text });
-                Ok(())
-            }
-            _ => commands(step, hosts, goal),
-        };
+        let mut done = one(step, hosts, goal, report);
         // Blank copies of a disk look like one shared disk until one of them is written to.
         if last_format == Some(at) {
             done = done.and_then(|()| expect_format(None, hosts, goal));
@@ -44,28 +40,117 @@ pub(super) fn steps(steps: &[Step], hosts: &Hosts, goal: &mut Goal, report: &Rep
     Ok(())
 }
 
-fn commands(step: &Step, hosts: &Hosts, goal: &Goal) -> Result<(), String> {
-    // Half a file system would look like unknown data to the next run, so formatting outlives this process.
-    let trap = if step.formats() { "trap '' HUP INT PIPE; " } else { "" };
+fn one(step: &Step, hosts: &Hosts, goal: &mut Goal, report: &Report) -> Result<(), String> {
+    let run = |goal: &Goal| commands(step, hosts, goal, report).map(drop);
+    match &step.action {
+        Action::CheckDisk(disk) => test_disk(disk, hosts, goal, report),
+        Action::Format(_) => expect_format(Some(step), hosts, goal).and_then(|()| run(goal)),
+        Action::Reboot => run(goal).and_then(|()| await_reboot(step.commands[0].0, hosts, report)),
+        Action::LengthenTimeouts if let Some(text) = outages::why_not_to_wait(&*goal.source.cluster()?) => {
+            report.problem(&Problem { fatal: false, text });
+            Ok(())
+        }
+        Action::Watch => watch(step, hosts, report),
+        Action::Compare => compare(step, &commands(step, hosts, goal, report)?, &hosts.surveys),
+        Action::Restart => restarts(step, hosts, goal)?.run(report).map_err(|(_, why)| why),
+        Action::CreateFileSystem => create_file_system(hosts, goal, report),
+        _ => run(goal),
+    }
+}
+
+/// Returns the standard output of each command. It is empty unless the step compares.
+fn commands(step: &Step, hosts: &Hosts, goal: &Goal, report: &Report) -> Result<Vec<String>, String> {
     let input = match &step.action {
         Action::Send(path) => std::fs::read(path).map_err(|error| format!("{path}: {error}"))?,
         Action::SendSource => goal.source.0.clone().into_bytes(),
         Action::SendOwnSource => goal.own_source.as_ref().unwrap_or(&goal.source).0.clone().into_bytes(),
         _ => Vec::new(),
     };
+    let reported = std::cell::Cell::new(Instant::now());
     let outcomes = tasks::all(step.commands.iter().map(async |(at, command)| {
-        let script = format!("{trap}set -e; umask 022; exec >&2; export DEBIAN_FRONTEND=noninteractive\n{command}");
-        hosts.links[*at].run_with(&script, &input, STEP_TIMEOUT_S).await
+        let script = script_of(step, command);
+        smol::future::or(hosts.links[*at].run_with(&script, &input, STEP_TIMEOUT_S), async {
+            loop {
+                smol::Timer::after(PROGRESS).await;
+                if reported.get().elapsed() >= PROGRESS {
+                    reported.set(Instant::now());
+                    report.progress(&format!("still working on {}", hosts.surveys[*at].name()));
+                }
+            }
+        })
+        .await
     }));
-    let mut failures = Vec::new();
+    let (mut outputs, mut failures) = (Vec::new(), Vec::new());
     for ((at, _), outcome) in step.commands.iter().zip(outcomes) {
-        let Err(why) = outcome else { continue };
-        let lines: Vec<&str> = why.lines().collect();
-        // They may fill 80 columns already, so they are not indented.
-        let last = lines[lines.len().saturating_sub(COMPLAINT_LINES)..].join("\n");
-        failures.push(format!("\"{}\" failed on {}:\n{last}", step.text, hosts.surveys[*at].name()));
+        match outcome {
+            Ok(output) => outputs.push(output),
+            Err(why) => failures.push(complaint(step, &hosts.surveys[*at], &why)),
+        }
     }
-    if failures.is_empty() { Ok(()) } else { Err(failures.join("\n")) }
+    if failures.is_empty() { Ok(outputs) } else { Err(failures.join("\n")) }
+}
+
+fn script_of(step: &Step, command: &str) -> String {
+    let output = if matches!(step.action, Action::Compare | Action::Watch) { "" } else { "exec >&2; " };
+    // Half a file system would look like unknown data to the next run, so formatting outlives this process.
+    let finishes = step.formats() || matches!(step.action, Action::Finish | Action::Watch);
+    lock::as_step(&format!("set -e; umask 022; {output}export DEBIAN_FRONTEND=noninteractive\n{command}"), finishes)
+}
+
+fn complaint(step: &Step, machine: &Survey, why: &str) -> String {
+    let lines: Vec<&str> = why.lines().collect();
+    // They may fill 80 columns already, so they are not indented.
+    let last = lines[lines.len().saturating_sub(COMPLAINT_LINES)..].join("\n");
+    format!("\"{}\" failed on {}:\n{last}", step.text, machine.name())
+}
+
+fn watch(step: &Step, hosts: &Hosts, report: &Report) -> Result<(), String> {
+    let (at, command) = &step.commands[0];
+    let outcome = smol::block_on(async {
+        let mut dialogue = hosts.links[*at].start(&script_of(step, command)).await?;
+        while let Ok(line) = dialogue.receive(NO_LIMIT_S).await {
+            report.progress(&line);
+        }
+        dialogue.finish(NO_LIMIT_S).await?.checked()
+    });
+    outcome.map(drop).map_err(|why| complaint(step, &hosts.surveys[*at], &why))
+}
+
+fn compare(step: &Step, outputs: &[String], machines: &[Survey]) -> Result<(), String> {
+    if outputs.iter().all(|output| !output.trim().is_empty() && *output == outputs[0]) {
+        return Ok(());
+    }
+    let told = |((at, _), output): (&(usize, String), &String)| {
+        format!("{} sees {}", machines[*at].name(), output.split_whitespace().collect::<Vec<_>>().join(" "))
+    };
+    let sizes: Vec<String> = step.commands.iter().zip(outputs).map(told).collect();
+    Err(format!("The sizes in bytes differ: {}. Nothing grows until they are the same.", sizes.join("; ")))
+}
+
+/// The restarts of a step, or the reason why they cannot begin.
+pub(in crate::cli) fn restarts<'a>(step: &Step, hosts: &'a Hosts, goal: &Goal) -> Result<Round<'a>, String> {
+    let machines = step.commands.iter().map(|(at, _)| &hosts.links[*at]).collect();
+    Round::plan(machines, Task { is_off: goal.is_off.clone(), ..Task::default() }).map_err(|(_, why)| why)
+}
+
+/// Makes the GFS2 of a cluster that has just formed.
+fn create_file_system(hosts: &Hosts, goal: &mut Goal, report: &Report) -> Result<(), String> {
+    let (machines, cluster) = (hosts.everything_now(volumes::FACTS)?, goal.source.cluster()?);
+    if machines.len() < cluster.nodes.len() {
+        return Err("A node does not answer. Start it, or use `quorate fs create` with --is-off.".into());
+    }
+    let directory = goal.choices.gfs2.as_deref().unwrap_or_default();
+    let new = NewFileSystem { directory, disks: &[0], group: goal.choices.shared_group(), bytes: None };
+    let mut plan = Plan::default();
+    Volumes { machines: &machines, cluster: &cluster }.create(&new, &mut plan)?;
+    if let Some(problem) = plan.problems.into_iter().find(|problem| problem.fatal) {
+        return Err(problem.text);
+    }
+    for step in &plan.steps {
+        report.progress(&step.text);
+        one(step, hosts, goal, report)?;
+    }
+    Ok(())
 }
 
 /// Plans the disks again from their present state, and checks that `expected` is the next step that overwrites one.
@@ -86,7 +171,7 @@ fn test_disk(disk: &str, hosts: &Hosts, goal: &mut Goal, report: &Report) -> Res
     let verdict = result.verdict();
     if !result.usable() {
         return Err(format!(
-            "{verdict} Use another disk, or see `quorate check-disk {disk} --with {}` for the [fencing] that this one \
+            "{verdict} Use another disk, or see `quorate disk test {disk} --with {}` for the [fencing] that this one \
              allows. `quorate config new` writes a file to put that in.",
             hosts.links[1].name()
         ));
@@ -104,7 +189,7 @@ fn test_disk(disk: &str, hosts: &Hosts, goal: &mut Goal, report: &Report) -> Res
         report.problem(&Problem { fatal: false, text: format!("{text} It is now in the configuration.") });
     }
     if !table.is_empty() {
-        goal.source.0 += &format!("\n# As found by `quorate check-disk`.\n[fencing]\n{table}");
+        goal.source.0 += &format!("\n# As found by `quorate disk test`.\n[fencing]\n{table}");
     }
     Ok(())
 }
@@ -128,5 +213,21 @@ fn await_reboot(at: usize, hosts: &Hosts, report: &Report) -> Result<(), String>
             return Err(format!("{} is not back with a running agent. Look at its console. {why}", machine.name()));
         }
         std::thread::sleep(Duration::from_secs(3));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_must_be_told_and_be_the_same() {
+        let machines = ["name n1", "name n2"].map(|facts| Survey::parse("", facts));
+        let mut plan = Plan::default();
+        plan.on_all(&machines, "", Action::Compare, "");
+        let compare = |sizes: [&str; 2]| compare(&plan.steps[0], &sizes.map(String::from), &machines);
+        assert_eq!(compare(["10\n", "10\n"]), Ok(()));
+        assert!(compare(["20\n", "10\n"]).is_err_and(|why| why.contains("n1 sees 20; n2 sees 10")));
+        assert!(compare(["", ""]).is_err());
     }
 }

@@ -5,8 +5,7 @@
 use smol::block_on;
 
 use super::survey::{Address, Survey};
-use crate::cli::config::meta_data;
-use crate::cli::config::set_value;
+use crate::cli::config::{self, meta_data, set_value};
 use crate::cli::remote::{Machine, quote};
 use crate::config::schema::text;
 use crate::config::show::KEY_SET;
@@ -20,13 +19,13 @@ pub const SOURCE: &str = "/etc/quorate/cluster.toml";
 pub struct Source(pub String);
 
 impl Source {
-    pub(super) fn cluster(&self) -> Result<Box<Cluster>, String> {
+    pub(in crate::cli) fn cluster(&self) -> Result<Box<Cluster>, String> {
         text::advised(&self.0, meta_data::advice)
             .map(Box::new)
             .map_err(|error| format!("The configuration is not valid: {}.", error.what))
     }
 
-    pub(super) fn note(&self, key: &str) -> Option<&str> {
+    pub(in crate::cli) fn note(&self, key: &str) -> Option<&str> {
         let start = format!("# setup: {key} = ");
         self.0.lines().find_map(|line| line.strip_prefix(&start)).map(str::trim)
     }
@@ -39,7 +38,7 @@ impl Source {
     }
 
     /// Replaces a note, or adds it below the others.
-    pub(super) fn set_note(&mut self, key: &str, value: &str) {
+    pub(in crate::cli) fn set_note(&mut self, key: &str, value: &str) {
         let start = format!("# setup: {key} = ");
         let lines: Vec<&str> = self.0.lines().collect();
         let old = lines.iter().position(|line| line.starts_with(&start));
@@ -48,11 +47,20 @@ impl Source {
     }
 
     /// Sets a key of a table. Without that table nothing changes.
-    pub(super) fn set(&mut self, table: &str, key: &str, number: u32) {
+    pub(in crate::cli) fn set(&mut self, table: &str, key: &str, number: u32) {
         self.0 = set_value(&self.0, table, |_| true, key, number.into());
     }
 
-    pub(super) fn set_mac(&mut self, node: &str, mac: &str) {
+    /// Changes the tables, as `config::edit` presents them.
+    pub(in crate::cli) fn edit(&mut self, change: &dyn Fn(&mut serde_json::Value)) {
+        let Ok((_, mut tables)) = config::edit(&self.0, None) else { return };
+        change(&mut tables);
+        if let Ok((text, _)) = config::edit(&self.0, tables.as_object()) {
+            self.0 = text;
+        }
+    }
+
+    pub(in crate::cli) fn set_mac(&mut self, node: &str, mac: &str) {
         self.0 = set_value(&self.0, "node", |table| table["name"] == node, "mac", mac.into());
     }
 
@@ -66,7 +74,7 @@ impl Source {
     }
 
     /// Appends a node. `addresses` is not empty.
-    pub(super) fn add_node(&mut self, id: usize, machine: &Survey, addresses: &[Address<'_>]) {
+    pub(in crate::cli) fn add_node(&mut self, id: usize, machine: &Survey, addresses: &[Address<'_>]) {
         let list: Vec<_> = addresses.iter().map(|address| format!("\"{}/{}\"", address.ip, address.prefix)).collect();
         let (name, list, mac) = (machine.name(), list.join(", "), addresses[0].mac);
         self.0 += &format!("\n[[node]]\nid = {id}\nname = \"{name}\"\naddresses = [{list}]\nmac = \"{mac}\"\n");
@@ -75,7 +83,7 @@ impl Source {
         self.remember_host(name, &machine.host);
     }
 
-    pub(super) fn remember_host(&mut self, node: &str, host: &str) {
+    pub(in crate::cli) fn remember_host(&mut self, node: &str, host: &str) {
         let key = format!("ssh {node}");
         if !host.is_empty() && host != self.note(&key).unwrap_or(node) {
             self.set_note(&key, host);

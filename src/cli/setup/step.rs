@@ -43,6 +43,16 @@ pub enum Action {
     LengthenTimeouts,
     /// The runner waits until the machine is back.
     Reboot,
+    /// The commands run to their end, even if this process is interrupted.
+    Finish,
+    /// Like `Finish`, for one command without a time limit. Its output is shown as it comes.
+    Watch,
+    /// The commands print sizes, which must be the same on all machines.
+    Compare,
+    /// The agents restart one after the other, as with `quorate cluster restart`.
+    Restart,
+    /// The runner plans and makes the GFS2 on a shared volume, as `quorate fs create` does.
+    CreateFileSystem,
 }
 
 /// The structure that a step creates on a disk.
@@ -72,21 +82,23 @@ pub struct Plan {
     pub problems: Vec<Problem>,
     /// The work that is left.
     pub steps: Vec<Step>,
+    /// A sentence for each thing that the steps interrupt.
+    pub downtime: Vec<String>,
 }
 
 impl Plan {
-    pub(super) fn problem(&mut self, fatal: bool, text: String) {
+    pub(in crate::cli) fn problem(&mut self, fatal: bool, text: String) {
         let problem = Problem { fatal, text };
         if !self.problems.contains(&problem) {
             self.problems.push(problem);
         }
     }
 
-    pub(super) fn refuse(&mut self, text: String) {
+    pub(in crate::cli) fn refuse(&mut self, text: String) {
         self.problem(true, text);
     }
 
-    pub(super) fn warn(&mut self, text: String) {
+    pub(in crate::cli) fn warn(&mut self, text: String) {
         self.problem(false, text);
     }
 
@@ -96,12 +108,17 @@ impl Plan {
     }
 
     /// Adds a step for one machine.
-    pub(super) fn on(&mut self, machine: usize, text: &str, action: Action, command: String) {
+    pub(in crate::cli) fn on(&mut self, machine: usize, text: &str, action: Action, command: String) {
         self.steps.push(Step { text: text.into(), commands: vec![(machine, command)], action, is_routine: false });
     }
 
+    /// Adds a step with the same command for all machines.
+    pub(in crate::cli) fn on_all(&mut self, machines: &[Survey], text: &str, action: Action, command: &str) {
+        self.on_each(machines, text, action, &|_| Some(command.into()));
+    }
+
     /// Adds a step for the machines that have a command, if any has.
-    pub(super) fn on_each(
+    pub(in crate::cli) fn on_each(
         &mut self,
         machines: &[Survey],
         text: &str,

@@ -1,9 +1,11 @@
-//! Plans partitions, quorum disk and file system. This is the only place that decides to overwrite a disk.
+//! Plans partitions, quorum disk and file system. Only this file decides to overwrite a disk of a
+//! cluster that does not run; `volumes` has the guard for one that does.
 //!
 //! A volume is overwritten only if all nodes were surveyed and run no agent, all see it blank, none uses its disk, and
 //! all find no registration on it. A failed read is no evidence. No option and no record of an earlier run
 //! overrides that.
 
+use super::multipath;
 use super::propose::Choices;
 use super::source::SOURCE;
 use super::step::{Action, Format, Plan};
@@ -11,13 +13,15 @@ use super::survey::{Survey, Volume, is_plain, names};
 use crate::cli::remote::quote;
 use crate::config::device::lun_of;
 
-const MIB: u64 = 1 << 20;
+pub(super) const MIB: u64 = 1 << 20;
 /// The quorum disk's partition, and the room for the table and for alignment.
 const PARTITIONING_BYTES: u64 = 10 * MIB;
 /// A kernel knows only the journals that existed when it mounted. With these, nodes can be added without remounts.
 const SPARE_JOURNALS: u64 = 2;
 /// A journal has up to 128 MiB, so spares take at most 4 % of a volume.
 const BYTES_FOR_A_SPARE: u64 = 3200 * MIB;
+/// The room for the metadata of a physical volume, and for rounding to extents.
+pub(super) const LVM_BYTES: u64 = 4 * MIB;
 const TABLE: &str = r"label: gpt\nsize=8MiB,name=quorate-qdisk\nname=quorate-data\n";
 
 /// The input for planning the disks.
@@ -31,7 +35,7 @@ pub(super) struct Storage<'a> {
 }
 
 /// Whether a survey can find a device by this name.
-pub(super) fn is_portable(device: &str) -> bool {
+pub(in crate::cli) fn is_portable(device: &str) -> bool {
     device.starts_with("wwid:") || device.starts_with("lun:")
 }
 
@@ -44,7 +48,9 @@ impl Storage<'_> {
             found &= self.check_shared(device).map_err(|why| plan.refuse(why)).is_ok();
         }
         let Some(data) = data.first().filter(|_| found) else { return };
-        self.check_label(data, plan);
+        if self.choices.shared_group().is_none() {
+            self.check_label(data, plan);
+        }
         let unit = lun_of(data).0;
         let is_split = *data == format!("{unit}-part2") && *qdisk == Some(format!("{unit}-part1"));
         // Partitions of another origin may be blank and yet be somebody's, such as a boot loader's.
@@ -55,18 +61,21 @@ impl Storage<'_> {
             if let Err(why) = self.check_writable(unit, whole, PARTITIONING_BYTES + MIB) {
                 return plan.refuse(why);
             }
-            let path = own.path(unit);
-            let command = format!("udevadm settle\nprintf '{TABLE}' |\n  sfdisk --quiet --lock --wipe never {path}");
+            let (path, title) = (own.path(unit), own.title(unit));
+            // The kernel keeps no partitions of a map.
+            let of_map = if own.multipath_id(unit).is_some() { " --no-reread --no-tell-kernel" } else { "" };
+            let command =
+                format!("udevadm settle\nprintf '{TABLE}' |\n  sfdisk --quiet --lock --wipe never{of_map} {path}");
             plan.on(
                 0,
-                &format!("Partition {path} into quorum disk and data"),
+                &format!("Partition {title} into quorum disk and data"),
                 Action::Format(Format::Partitions),
                 command,
             );
         }
         plan.on_each(self.machines, "Read the partition table", Action::Run, &|machine| {
             let outdated = machine.all("outdated").contains(&machine.disk(unit));
-            (to_split.is_some() || outdated).then(|| format!("partx -u {}; udevadm settle", machine.path(unit)))
+            (to_split.is_some() || outdated).then(|| multipath::read_partitions(machine, unit))
         });
         let volume = |device: &str| match to_split {
             Some(whole) => Ok(Volume { bytes: whole.bytes - PARTITIONING_BYTES, ..whole }),
@@ -88,15 +97,7 @@ impl Storage<'_> {
     pub fn check_fencing(&self, plan: &mut Plan) {
         let has_never_run = self.machines.len() == self.nodes && self.machines.iter().all(|it| it.config.is_empty());
         for device in &self.choices.data {
-            let lacks_map = |machine: &Survey| !machine.disk(device).is_empty() && !machine.has_map(device);
-            if let Some(with) = names(self.machines, &|machine| machine.has_map(device))
-                && let Some(without) = names(self.machines, &lacks_map)
-            {
-                plan.refuse(format!(
-                    "{device} has a multipath map on {with}, but not on {without}. A fence could overlook a path. \
-                     Give all nodes a map, as /usr/share/doc/quorate/guide/multipath.md describes."
-                ));
-            }
+            multipath::check(self.machines, device, plan);
             // A new cluster gets this check with the others.
             if has_never_run && !self.is_new {
                 let checked = self.machines.iter().try_for_each(|machine| check_no_keys(machine, lun_of(device).0));
@@ -133,11 +134,10 @@ impl Storage<'_> {
             ));
         }
         let has_namesake = |machine: &Survey| {
-            let own = format!("{} ", data.replacen(lun_of(data).0, machine.disk(data), 1));
-            machine
-                .all("volume")
-                .iter()
-                .any(|line| line.ends_with(&format!(" gfs2 {label}")) && !line.starts_with(&own))
+            let by_path = |path: &&str| format!("{} ", data.replacen(lun_of(data).0, path, 1));
+            let own: Vec<String> = machine.matches(data).iter().map(by_path).collect();
+            let is_other = |line: &&str| own.iter().all(|own| !line.starts_with(own));
+            machine.all("volume").into_iter().filter(is_other).any(|line| line.ends_with(&format!(" gfs2 {label}")))
         };
         if let Some(names) = names(self.machines, &has_namesake).filter(|_| self.choices.gfs2.is_some()) {
             plan.refuse(format!(
@@ -147,18 +147,13 @@ impl Storage<'_> {
         }
     }
 
-    /// The size of a further journal: the default of GFS2, or on a small disk the least that gfs2_jadd takes.
-    pub fn journal_mib(&self) -> u64 {
-        self.data().map_or(128, |volume| (volume.bytes / MIB / 128).clamp(32, 128))
-    }
-
     fn data(&self) -> Option<Volume<'_>> {
         self.machines[0].volume(self.choices.data.first()?)
     }
 
     fn title(&self, device: &str) -> String {
         let seer = self.machines.iter().find(|machine| !machine.disk(device).is_empty());
-        seer.map_or(device.into(), |machine| format!("{} of {}", machine.path(device), machine.name()))
+        seer.map_or(device.into(), |machine| format!("{} of {}", machine.title(device), machine.name()))
     }
 
     /// Checks that every machine sees the device once, with the same contents.
@@ -172,10 +167,13 @@ impl Storage<'_> {
                  its target."
             ));
         }
-        if let Some(names) = names(self.machines, &|machine| machine.matches(unit).len() > 1) {
+        let has_twins = |machine: &Survey| {
+            machine.matches(unit).len() > 1 && !machine.has_map(unit) && !multipath::gets_map(machine, unit)
+        };
+        if let Some(names) = names(self.machines, &has_twins) {
             return Err(format!(
                 "Several disks are {unit} on {names}. Give each its own serial number. If they are paths to one \
-                 disk, follow /usr/share/doc/quorate/guide/multipath.md."
+                 disk, see /usr/share/doc/quorate/guide/multipath.md."
             ));
         }
         self.check_size(unit)?;
@@ -275,7 +273,7 @@ impl Storage<'_> {
     fn qdisk(&self, device: &str, volume: Volume<'_>, plan: &mut Plan) -> Result<(), String> {
         if self.is_new || (volume.kind, volume.label) != ("qdisk", &self.choices.name) {
             self.check_writable(device, volume, MIB)?;
-            let text = format!("Format {} as the quorum disk", self.machines[0].path(device));
+            let text = format!("Format {} as the quorum disk", self.machines[0].title(device));
             plan.on(
                 0,
                 &text,
@@ -294,12 +292,16 @@ impl Storage<'_> {
     }
 
     fn file_system(&self, device: &str, volume: Volume<'_>, plan: &mut Plan) -> Result<(), String> {
-        let (path, journals) = (self.machines[0].path(device), self.nodes as u64);
-        if self.choices.gfs2.is_some() && !volume.is_gfs2_of(&self.choices.name) {
-            self.check_writable(device, volume, (journals * 10 + 16) * MIB)?;
-            let journals = journals + SPARE_JOURNALS.min(volume.bytes / BYTES_FOR_A_SPARE);
-            let command = format!("mkfs.gfs2 -O -K -p lock_dlm -t {} -j {journals} {path}", quote(&self.gfs2_label()));
-            plan.on(0, &format!("Make a GFS2 on {path}"), Action::Format(Format::Gfs2), command);
+        let (path, title) = (self.machines[0].path(device), self.machines[0].title(device));
+        if self.choices.shared_group().is_some() {
+            // `volumes` plans this when the cluster runs, under its own guard. A new cluster gets the refusal sooner.
+            if self.is_new {
+                self.check_writable(device, volume, gfs2_bytes_min(self.nodes) + LVM_BYTES)?;
+            }
+        } else if self.choices.gfs2.is_some() && !volume.is_gfs2_of(&self.choices.name) {
+            self.check_writable(device, volume, gfs2_bytes_min(self.nodes))?;
+            let command = make_gfs2(&path, &self.gfs2_label(), self.nodes, volume.bytes);
+            plan.on(0, &format!("Make a GFS2 on {title}"), Action::Format(Format::Gfs2), command);
         } else if self.choices.service.is_some() && !self.has_service(device, volume) {
             if volume.kind == "LVM2_member" && !self.machines.iter().any(|one| one.is_physical_volume(device)) {
                 return Err(format!(
@@ -321,7 +323,7 @@ impl Storage<'_> {
                 };
                 plan.warn(format!("Without LVM {guard} keeps root from mounting {path} on a second node.{cost}"));
             }
-            plan.on(0, &format!("Make {text} on {path}"), Action::Format(Format::Service), command);
+            plan.on(0, &format!("Make {text} on {title}"), Action::Format(Format::Service), command);
         }
         Ok(())
     }
@@ -351,6 +353,22 @@ impl Storage<'_> {
              trap - EXIT; vgchange -an {group}.new; vgrename {group}.new {group}"
         ))
     }
+}
+
+/// Checks that every machine sees a disk once, with the same size and contents.
+pub(in crate::cli) fn check_shared(machines: &[Survey], device: &str) -> Result<(), String> {
+    Storage { machines, choices: &Choices::default(), nodes: machines.len(), is_new: false }.check_shared(device)
+}
+
+/// The size of the smallest GFS2 for this many nodes.
+pub(super) fn gfs2_bytes_min(nodes: usize) -> u64 {
+    (nodes as u64 * 10 + 16) * MIB
+}
+
+/// The command that overwrites a device of this size with a GFS2.
+pub(super) fn make_gfs2(path: &str, label: &str, nodes: usize, bytes: u64) -> String {
+    let journals = nodes as u64 + SPARE_JOURNALS.min(bytes / BYTES_FOR_A_SPARE);
+    format!("mkfs.gfs2 -O -K -p lock_dlm -t {} -j {journals} {path}", quote(label))
 }
 
 /// Such keys may be those of fence_scsi, for an RHCS that still runs.

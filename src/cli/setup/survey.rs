@@ -5,13 +5,16 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use sha2::{Digest, Sha256};
 
-use crate::api::report::{ConfigStatus, Gate};
-use crate::cli::remote::Machine;
+use crate::api::report::{ConfigStatus, Gate, NodeState, Nodes};
+use crate::cli::remote::{Machine, quote};
 use crate::config::{Cluster, blob, device};
 use crate::drv::disk::wwid;
+use crate::drv::mount::fstab::{self, Line};
 use crate::ui::printable::printable;
 
 static DISKS: &str = include_str!("disks.sh");
+/// The start of each script that prints facts.
+pub(in crate::cli) static FACT: &str = include_str!("fact.sh");
 const TIMEOUT_S: u64 = 180;
 
 /// The facts about one machine.
@@ -26,7 +29,7 @@ pub struct Survey {
 
 /// An address of a machine.
 #[derive(Clone, Copy)]
-pub(super) struct Address<'a> {
+pub(in crate::cli) struct Address<'a> {
     pub ip: IpAddr,
     pub prefix: u8,
     pub interface: &'a str,
@@ -36,7 +39,7 @@ pub(super) struct Address<'a> {
 
 /// A disk or a partition.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Volume<'a> {
+pub(in crate::cli) struct Volume<'a> {
     pub bytes: u64,
     /// A type of blkid, or `blank`, `partitions`, `qdisk` or `unknown`.
     pub kind: &'a str,
@@ -63,45 +66,50 @@ impl Survey {
         survey
     }
 
-    pub(super) fn name(&self) -> &str {
+    /// Adds the output of a further script.
+    pub(in crate::cli) fn extend(&mut self, output: &str) {
+        self.output += &Survey::parse("", output).output;
+    }
+
+    pub(in crate::cli) fn name(&self) -> &str {
         self.one("name").split('.').next().unwrap_or_default()
     }
 
     /// The rest of every line that begins with these words.
-    pub(super) fn all(&self, keyword: &str) -> Vec<&str> {
+    pub(in crate::cli) fn all(&self, keyword: &str) -> Vec<&str> {
         let rests = self.output.lines().filter_map(|line| line.strip_prefix(keyword));
         rests.filter(|rest| rest.is_empty() || rest.starts_with(' ')).map(str::trim).collect()
     }
 
     /// The rest of the first line that begins with these words; empty if there is none.
-    pub(super) fn one(&self, keyword: &str) -> &str {
+    pub(in crate::cli) fn one(&self, keyword: &str) -> &str {
         self.all(keyword).first().copied().unwrap_or_default()
     }
 
     /// The value of a fact about `subject`; empty if there is none.
-    pub(super) fn about(&self, keyword: &str, subject: &str) -> &str {
+    pub(in crate::cli) fn about(&self, keyword: &str, subject: &str) -> &str {
         self.one(&format!("{keyword} {subject}"))
     }
 
-    pub(super) fn has(&self, keyword: &str) -> bool {
+    pub(in crate::cli) fn has(&self, keyword: &str) -> bool {
         !self.all(keyword).is_empty()
     }
 
-    pub(super) fn installed(&self) -> Option<Box<Cluster>> {
+    pub(in crate::cli) fn installed(&self) -> Option<Box<Cluster>> {
         blob::decode(&self.config).ok().map(Box::new)
     }
 
     /// The name of its cluster, if its compiled configuration is still that of quorate 0.1.
-    pub(super) fn cluster_of_0_1(&self) -> Option<&str> {
+    pub(in crate::cli) fn cluster_of_0_1(&self) -> Option<&str> {
         blob::cluster_name_in_format_1(&self.config).filter(|name| is_plain(name))
     }
 
     /// The configuration of the running agent, if one has answered.
-    pub(super) fn running(&self) -> Option<ConfigStatus> {
+    pub(in crate::cli) fn running(&self) -> Option<ConfigStatus> {
         serde_json::from_str(self.one("agent")).ok()
     }
 
-    pub(super) fn addresses(&self) -> Vec<Address<'_>> {
+    pub(in crate::cli) fn addresses(&self) -> Vec<Address<'_>> {
         fn parse(line: &str) -> Option<Address<'_>> {
             let [address, interface, mac, kind] = fields(line);
             let (ip, prefix) = address.split_once('/').filter(|_| is_plain(mac))?;
@@ -116,70 +124,116 @@ impl Survey {
         self.all("address").into_iter().filter_map(parse).collect()
     }
 
-    pub(super) fn address(&self, ip: IpAddr) -> Option<Address<'_>> {
+    pub(in crate::cli) fn address(&self, ip: IpAddr) -> Option<Address<'_>> {
         self.addresses().into_iter().find(|address| address.ip == ip)
     }
 
-    pub(super) fn address_in(&self, wanted: &str) -> Option<Address<'_>> {
+    pub(in crate::cli) fn address_in(&self, wanted: &str) -> Option<Address<'_>> {
         self.addresses().into_iter().find(|address| network(address.ip, address.prefix) == wanted)
     }
 
     /// The kernel's name and the `wwid:` name of each disk.
-    pub(super) fn disks(&self) -> Vec<(&str, String)> {
+    pub(in crate::cli) fn disks(&self) -> Vec<(&str, String)> {
         let named = |[disk, raw]: [_; 2]| Some((disk, wwid::name(raw).filter(|_| is_plain(disk))?));
         self.all("disk").into_iter().map(fields).filter_map(named).collect()
     }
 
     /// The kernel's names of the whole disks that match a `wwid:` or `lun:` name.
-    pub(super) fn matches(&self, name: &str) -> Vec<&str> {
+    pub(in crate::cli) fn matches(&self, name: &str) -> Vec<&str> {
         let unit = device::lun_of(name).0;
         let mut disks = self.disks();
         disks.retain(|(disk, wwid)| wwid == unit || unit.strip_prefix("lun:") == Some(self.about("lun", disk)));
         disks.iter().map(|(disk, _)| *disk).collect()
     }
 
-    /// The kernel's name of the whole disk; empty if this machine does not see it.
-    pub(super) fn disk(&self, name: &str) -> &str {
-        self.matches(name).first().copied().unwrap_or_default()
+    /// The kernel's name of the whole disk, or of a path to it that could be read. Empty if this machine does not see
+    /// the disk.
+    pub(in crate::cli) fn disk(&self, name: &str) -> &str {
+        let paths = self.matches(name);
+        paths.iter().find(|path| self.bytes(path).is_some()).or(paths.first()).copied().unwrap_or_default()
+    }
+
+    /// The identifier by which multipathd knows the disk, if the disk has a map or needs one.
+    pub(in crate::cli) fn multipath_id(&self, name: &str) -> Option<String> {
+        let paths = self.matches(name);
+        if !self.has_map(name) && (paths.len() < 2 || !paths[0].starts_with("sd")) {
+            return None;
+        }
+        // Different disks may share an identifier of any other kind. scsi_id(8) puts the kind first.
+        let wwid = self.about("disk", paths[0]);
+        let id = [("naa.", 3), ("eui.", 2)].iter().find_map(|(word, kind)| Some((kind, wwid.strip_prefix(word)?)));
+        id.filter(|(_, digits)| is_plain(digits)).map(|(kind, digits)| format!("{kind}{digits}"))
+    }
+
+    /// The lines of /etc/fstab that have a cluster file system, or depend on one.
+    pub(in crate::cli) fn shared_lines(&self) -> Vec<Line> {
+        fstab::lines(&self.all("shared").join("\n")).collect()
+    }
+
+    /// The nodes that this machine's agent hears.
+    pub(in crate::cli) fn online(&self) -> Vec<String> {
+        let Ok(nodes) = serde_json::from_str::<Nodes>(self.one("nodes")) else { return Vec::new() };
+        nodes.machines().filter(|node| node.state != NodeState::Offline).map(|node| node.name.clone()).collect()
+    }
+
+    /// The volume group that this disk or partition belongs to.
+    pub(in crate::cli) fn group_of(&self, name: &str) -> Option<&str> {
+        let path = self.path(name);
+        self.all("group").into_iter().map(fields).find(|[_, volume]| *volume == path).map(|[group, _]| group)
+    }
+
+    /// The device of each path to a disk, as a word for the shell. A name that no survey can follow stands for itself.
+    pub(in crate::cli) fn paths_to(&self, name: &str) -> Vec<String> {
+        if name.starts_with('/') {
+            return vec![quote(name)];
+        }
+        self.matches(name).iter().map(|disk| format!("/dev/{disk}")).collect()
     }
 
     /// Whether the disk belongs to a dm-multipath map.
-    pub(super) fn has_map(&self, name: &str) -> bool {
+    pub(in crate::cli) fn has_map(&self, name: &str) -> bool {
         self.matches(name).iter().any(|disk| self.all("map").contains(disk))
     }
 
     /// The value of a fact about a disk or partition.
-    pub(super) fn about_volume(&self, keyword: &str, name: &str) -> &str {
+    pub(in crate::cli) fn about_volume(&self, keyword: &str, name: &str) -> &str {
         self.about(keyword, &name.replacen(device::lun_of(name).0, self.disk(name), 1))
     }
 
-    pub(super) fn volume(&self, name: &str) -> Option<Volume<'_>> {
+    pub(in crate::cli) fn volume(&self, name: &str) -> Option<Volume<'_>> {
         let [bytes, kind, label] = fields(self.about_volume("volume", name));
         Some(Volume { bytes: bytes.parse().ok()?, kind, label })
     }
 
     /// The size of the disk that the kernel knows by this name.
-    pub(super) fn bytes(&self, disk: &str) -> Option<u64> {
+    pub(in crate::cli) fn bytes(&self, disk: &str) -> Option<u64> {
         fields::<2>(self.about("volume", disk))[0].parse().ok()
     }
 
     /// Whether this address is in one of the machine's networks.
-    pub(super) fn is_neighbour_of(&self, ip: IpAddr) -> bool {
+    pub(in crate::cli) fn is_neighbour_of(&self, ip: IpAddr) -> bool {
         self.addresses().iter().any(|own| network(ip, own.prefix) == network(own.ip, own.prefix))
     }
 
     /// Whether LVM lists this disk or partition. It does not if it fails, is missing, or filters the disk out.
-    pub(super) fn is_physical_volume(&self, name: &str) -> bool {
+    pub(in crate::cli) fn is_physical_volume(&self, name: &str) -> bool {
         self.all("group").iter().any(|line| line.ends_with(&self.path(name)))
     }
 
     /// Whether this disk or partition is a physical volume of that group.
-    pub(super) fn is_in_group(&self, name: &str, group: &str) -> bool {
+    pub(in crate::cli) fn is_in_group(&self, name: &str, group: &str) -> bool {
         self.has(&format!("group {group} {}", self.path(name)))
     }
 
-    /// The path of a disk or partition on this machine.
-    pub(super) fn path(&self, name: &str) -> String {
+    /// The path of a disk or partition on this machine. With several paths it is that of the map, also of a future one.
+    pub(in crate::cli) fn path(&self, name: &str) -> String {
+        let Some(id) = self.multipath_id(name) else { return self.title(name) };
+        let partition = name.rsplit_once("-part").map_or(String::new(), |(_, number)| format!("part{number}-"));
+        format!("/dev/disk/by-id/dm-uuid-{partition}mpath-{id}")
+    }
+
+    /// A short path for people. With several paths it is that of one of them.
+    pub(in crate::cli) fn title(&self, name: &str) -> String {
         let (disk, number) = (self.disk(name), name.rsplit_once("-part").map_or("", |(_, number)| number));
         let separator = if !number.is_empty() && disk.ends_with(|c: char| c.is_ascii_digit()) { "p" } else { "" };
         format!("/dev/{disk}{separator}{number}")
@@ -209,23 +263,23 @@ impl Volume<'_> {
 }
 
 /// Whether a word from a disk or a machine means nothing but itself in a shell, in /etc/fstab and in a TOML string.
-pub(super) fn is_plain(word: &str) -> bool {
+pub(in crate::cli) fn is_plain(word: &str) -> bool {
     !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte))
 }
 
 /// The SHA-256 digest of the text in hexadecimal, as `sha256sum` prints it.
-pub(super) fn digest(text: &str) -> String {
+pub(in crate::cli) fn digest(text: &str) -> String {
     Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Splits a line at blanks. The last field takes the rest.
-pub(super) fn fields<const N: usize>(line: &str) -> [&str; N] {
+pub(in crate::cli) fn fields<const N: usize>(line: &str) -> [&str; N] {
     let mut fields = line.splitn(N, ' ');
     [(); N].map(|()| fields.next().unwrap_or_default())
 }
 
 /// The network of an address, such as `10.0.0.0/24`.
-pub(super) fn network(ip: IpAddr, prefix: u8) -> String {
+pub(in crate::cli) fn network(ip: IpAddr, prefix: u8) -> String {
     let mask = !u128::MAX.checked_shr(prefix.into()).unwrap_or(0);
     let first: IpAddr = match ip {
         IpAddr::V4(ip) => Ipv4Addr::from_bits(ip.to_bits() & (mask >> 96) as u32).into(),
@@ -235,22 +289,29 @@ pub(super) fn network(ip: IpAddr, prefix: u8) -> String {
 }
 
 /// The names of the machines that meet a condition, with commas; `None` if none does.
-pub(super) fn names(machines: &[Survey], condition: &dyn Fn(&Survey) -> bool) -> Option<String> {
+pub(in crate::cli) fn names(machines: &[Survey], condition: &dyn Fn(&Survey) -> bool) -> Option<String> {
     let names: Vec<&str> = machines.iter().filter(|machine| condition(machine)).map(Survey::name).collect();
     (!names.is_empty()).then(|| names.join(", "))
 }
 
 /// Prints the facts about a machine's agent and disks.
-pub(super) async fn disks(machine: &Machine) -> Result<String, String> {
-    machine.run(&[DISKS, "true"].concat(), TIMEOUT_S).await
+pub(in crate::cli) async fn disks(machine: &Machine) -> Result<String, String> {
+    machine.run(&[FACT, DISKS, "true"].concat(), TIMEOUT_S).await
 }
 
-/// Prints all facts about a machine. `clock` is the least number of seconds by which it is ahead of this one.
-pub(super) async fn everything(machine: &Machine) -> Result<String, String> {
+/// A script that prints a fact `use` for each use of these devices, which are words for the shell.
+pub(in crate::cli) fn uses_of(devices: &str) -> String {
+    format!("set -- {devices}\n{}", include_str!("in-use.sh"))
+}
+
+/// Prints all facts about a machine, between two further scripts. `clock` is the least number of seconds by which the
+/// machine is ahead of this one.
+pub(in crate::cli) async fn everything(machine: &Machine, before: &str, more: &str) -> Result<String, String> {
     let now_s = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64);
     let (before_s, time, after_s) = (now_s(), machine.run("date +%s", TIMEOUT_S).await?, now_s());
     let time_s: i64 = time.trim().parse().map_err(|_| "it does not tell its time")?;
     let ahead_s = time_s - time_s.max(before_s).min(after_s);
-    let output = machine.run(&[DISKS, include_str!("machine.sh"), "true"].concat(), TIMEOUT_S).await?;
+    let output =
+        machine.run(&[before, FACT, DISKS, include_str!("machine.sh"), more, "true"].concat(), TIMEOUT_S).await?;
     Ok(format!("clock {ahead_s}\n{output}"))
 }

@@ -14,7 +14,7 @@ pub(super) const DLM_PORT: u16 = 21064;
 const FIREWALL_RULES: &str = "/etc/quorate/firewalld-rules";
 
 /// A command that appends a line, also to a file whose last line is not terminated.
-pub(super) fn append(line: &str, file: &str) -> String {
+pub(in crate::cli) fn append(line: &str, file: &str) -> String {
     let line = quote(line);
     format!("[ ! -s {file} ] || sed -i '$a\\' {file}\nprintf '%s\\n' {line} >>{file}\n")
 }
@@ -25,15 +25,36 @@ pub(super) fn put(file: &str, text: &str) -> String {
 }
 
 /// The command that installs the package with this name in Debian. `None` if the package manager is unknown.
-pub(super) fn install(machine: &Survey, package: &str) -> Option<String> {
-    let rpm = if package == "fdisk" { "util-linux" } else { package };
+fn install(machine: &Survey, package: &str) -> Option<String> {
+    let (rhel, suse) = match package {
+        "fdisk" => ("util-linux", "util-linux"),
+        "multipath-tools" => ("device-mapper-multipath", package),
+        _ => (package, package),
+    };
     let apt = format!("apt-get -qy --no-remove --no-install-recommends install {package}");
     let commands = [
         ("apt-get", format!("{apt} || {{\n  apt-get -q update\n  {apt}\n}}")),
-        ("dnf", format!("dnf -qy install {rpm}")),
-        ("zypper", format!("zypper --non-interactive install --no-recommends {rpm}")),
+        ("dnf", format!("dnf -qy install {rhel}")),
+        ("zypper", format!("zypper --non-interactive install --no-recommends {suse}")),
     ];
     commands.into_iter().find(|(program, _)| !machine.all("lacks").contains(program)).map(|(_, command)| command)
+}
+
+/// Adds the step that installs the package of a program, on the machines that need the program and lack it.
+pub(in crate::cli) fn require(
+    machines: &[Survey],
+    program: &str,
+    package: &str,
+    is_needed: &dyn Fn(&Survey) -> bool,
+    plan: &mut Plan,
+) {
+    let needs = |machine: &Survey| machine.all("lacks").contains(&program) && is_needed(machine);
+    if let Some(names) = names(machines, &|machine| needs(machine) && install(machine, package).is_none()) {
+        plan.refuse(format!("{program} is missing on {names}, as are apt, dnf and zypper. Install it."));
+    }
+    plan.on_each(machines, &format!("Install {package}"), Action::Run, &|machine| {
+        install(machine, package).filter(|_| needs(machine))
+    });
 }
 
 /// Setup opens the ports when it makes a machine a node. After that the firewall is the administrator's again.
@@ -77,8 +98,7 @@ pub(super) fn describe(machine: &Survey, node: &Node) -> String {
 pub(super) fn check(machines: &[Survey], cluster: &Cluster, plan: &mut Plan) {
     for (machine, node) in machines.iter().filter_map(|machine| Some((machine, node_of(cluster, machine)?))) {
         (0..node.addresses.len()).for_each(|network| check_card(machine, node, network, plan));
-        let data = cluster.data.iter().map(|data| &data.device);
-        for disk in data.chain(cluster.qdisk.iter().map(|qdisk| &qdisk.device)).flat_map(|name| machine.matches(name)) {
+        for disk in cluster.devices().flat_map(|name| machine.matches(name)) {
             let Some(target) = machine.all(&format!("manual-login {disk}")).pop().map(quote) else { continue };
             let text = format!(
                 "{} would not log in to {target} after a reboot. Run `iscsiadm -m node -T {target} -o update -n \

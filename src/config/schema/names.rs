@@ -130,7 +130,7 @@ pub(super) fn removed(name: &str, value: &Value) -> Option<&'static str> {
         }
         ("fencing.method" | "fencing.watchdog_timeout_s" | "fencing.watchdog_margin_ms", _) => Some(
             "fencing by watchdog no longer exists, so disks without persistent reservations cannot be used; remove \
-             the line. Test the data disks with `quorate check-disk`. If a hypervisor's disks have no reservations, \
+             the line. Test the data disks with `quorate disk test`. If a hypervisor's disks have no reservations, \
              use iSCSI from inside the guests",
         ),
         ("service.outside", _) => Some(

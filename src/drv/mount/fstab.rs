@@ -1,6 +1,6 @@
 //! The format of /etc/fstab, by fstab(5).
 
-use std::fmt::{self, Display, Formatter, Write};
+use std::fmt::{self, Display, Formatter};
 use std::path::PathBuf;
 
 use super::plain;
@@ -31,7 +31,8 @@ pub fn lines(text: &str) -> impl Iterator<Item = Line> {
     })
 }
 
-fn path_of(field: &str) -> PathBuf {
+/// Decodes the escapes of a field.
+pub fn path_of(field: &str) -> PathBuf {
     let bytes: Vec<u8> = plain(field.as_bytes()).collect();
     String::from_utf8_lossy(&bytes).into_owned().into()
 }
@@ -40,6 +41,15 @@ impl Line {
     /// The device as a path, as a bind mount has it.
     pub fn source(&self) -> PathBuf {
         path_of(&self.device)
+    }
+
+    /// The directory as the file has it.
+    pub fn field_of_directory(&self) -> String {
+        let escape = |letter: char| match letter {
+            ' ' | '\t' | '\n' | '\\' => format!("\\{:03o}", u32::from(letter)),
+            _ => letter.into(),
+        };
+        self.directory.to_string_lossy().chars().map(escape).collect()
     }
 
     pub fn has_option(&self, wanted: &str) -> bool {
@@ -55,13 +65,6 @@ impl Line {
 /// The whole line with its end. It asks for no fsck.
 impl Display for Line {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ", self.device)?;
-        for letter in self.directory.to_string_lossy().chars() {
-            match letter {
-                ' ' | '\t' | '\n' | '\\' => write!(f, "\\{:03o}", u32::from(letter))?,
-                _ => f.write_char(letter)?,
-            }
-        }
-        writeln!(f, " {} {} 0 0", self.kind, self.options)
+        writeln!(f, "{} {} {} {} 0 0", self.device, self.field_of_directory(), self.kind, self.options)
     }
 }

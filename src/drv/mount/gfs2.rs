@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use super::MountLine;
+use crate::base::LockspaceName;
 
 /// Has a directory for each mounted GFS2 (fs/gfs2/sys.c).
 pub const SYSFS: &str = "/sys/fs/gfs2";
@@ -36,10 +37,16 @@ pub fn lacks_panic(line: &MountLine<'_>, sysfs: &Path) -> bool {
         return false;
     }
     // The mount table names the protocol only if an option has chosen it.
-    fs::read_dir(sysfs).into_iter().flatten().flatten().any(|entry| {
+    lockspace_of(line, sysfs).is_some()
+}
+
+/// The lockspace of a mounted GFS2 that uses the DLM. Its directory is called `CLUSTER:LOCKSPACE`.
+pub fn lockspace_of(line: &MountLine<'_>, sysfs: &Path) -> Option<LockspaceName> {
+    let entry = fs::read_dir(sysfs).ok()?.flatten().find(|entry| {
         let is = |name, value| fs::read_to_string(entry.path().join(name)).is_ok_and(|text| text.trim() == value);
         is("id", line.number) && is("lock_module/proto_name", "lock_dlm")
-    })
+    })?;
+    LockspaceName::new(entry.file_name().to_str()?.rsplit(':').next()?)
 }
 
 #[cfg(test)]

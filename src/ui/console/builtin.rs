@@ -4,8 +4,10 @@ use heapless::Vec;
 
 use super::WATCH_MS;
 use crate::base::limits::NODES_MAX;
+use crate::health::Trouble;
 use crate::ui::query::{Query, clustat_interval};
 use crate::ui::usage::{self, Kind};
+use crate::ui::words;
 
 /// A command that the shell carries out itself; the agent answers all others.
 #[derive(Debug, PartialEq, Eq)]
@@ -32,7 +34,7 @@ pub(super) enum Input {
 
 /// Maximum choices for the next word: the names of all nodes.
 const CHOICES_MAX: usize = NODES_MAX;
-const _: () = assert!(usage::WORDS.len() <= CHOICES_MAX);
+const _: () = assert!(usage::WORDS.len() <= CHOICES_MAX && Trouble::ALL.len() <= CHOICES_MAX);
 
 /// The line without the leading `quorate` used in a shell.
 pub(super) fn without_name(line: &str) -> &str {
@@ -87,7 +89,7 @@ fn last_word(text: &str) -> (&str, &str) {
 }
 
 /// Subcommands that `watch` does not accept.
-const UNWATCHED: [&str; 4] = ["follow", "apply", "kill", "leave"];
+const UNWATCHED: [&str; 9] = ["follow", "apply", "kill", "leave", "drain", "undrain", "fence", "admit", "expect-pause"];
 
 /// The command after `watch`, once its first word is complete.
 fn watched(text: &str) -> Option<&str> {
@@ -97,23 +99,25 @@ fn watched(text: &str) -> Option<&str> {
 
 /// Whether the next word is the name of a node.
 pub(super) fn wants_node(text: &str) -> bool {
-    let mut words = last_word(watched(text).unwrap_or(without_name(text))).0.split_ascii_whitespace();
-    match (words.next(), words.next(), words.next_back()) {
-        (Some("fence" | "confirm-off" | "replace-slot" | "admit" | "drain" | "undrain"), None, None) => true,
-        (Some("service"), Some("start" | "move"), Some(_)) => words.next().is_none(),
-        (Some("clusvcadm"), Some(_), Some(last)) => last == "-m",
-        (Some("clustat"), Some("-m"), None) => true,
-        (Some("cman_tool"), Some("nodes" | "kill"), Some(last)) => last == "-n",
+    let (first, rest) = words::split_as_old(last_word(watched(text).unwrap_or(without_name(text))).0);
+    let mut words = rest.split_ascii_whitespace();
+    match (first, words.next(), words.next_back()) {
+        ("fence" | "confirm-off" | "replace-slot" | "admit" | "drain" | "undrain", None, None) => true,
+        ("service", Some("start" | "move"), Some(_)) => words.next().is_none(),
+        ("clusvcadm", Some(_), Some(last)) => last == "-m",
+        ("clustat", Some("-m"), None) => true,
+        ("cman_tool", Some("nodes" | "kill"), Some(last)) => last == "-n",
         _ => false,
     }
 }
 
 /// Whether the next word is the name of a service.
 pub(super) fn wants_service(text: &str) -> bool {
-    let mut words = last_word(watched(text).unwrap_or(without_name(text))).0.split_ascii_whitespace();
+    let (first, rest) = words::split_as_old(last_word(watched(text).unwrap_or(without_name(text))).0);
+    let mut words = rest.split_ascii_whitespace();
     matches!(
-        (words.next(), words.next(), words.next()),
-        (Some("service" | "clusvcadm"), Some(_), None) | (Some("clustat"), Some("-s"), None)
+        (first, words.next(), words.next()),
+        ("service" | "clusvcadm", Some(_), None) | ("clustat", Some("-s"), None)
     )
 }
 
@@ -134,7 +138,9 @@ impl<'a> Choices<'a> {
             return choices;
         }
         let (before, begun) = last_word(text);
-        let shows = usage::WORDS.iter().filter(|usage| usage.kind == Kind::Show && usage.word != "help");
+        let offered = usage::WORDS.iter().filter(|usage| usage.is_offered());
+        let shows =
+            offered.clone().filter(|it| it.kind == Kind::Show && !["help", "explain", "recover"].contains(&it.word));
         let shows = shows.map(|usage| usage.word);
         let mut words = Vec::new();
         // There is room: the table's size is asserted above.
@@ -144,9 +150,14 @@ impl<'a> Choices<'a> {
             }
         };
         match before.trim() {
-            "" | "help" => usage::WORDS.iter().map(|usage| usage.word).for_each(&mut offer),
+            "" | "help" => offered.map(|usage| usage.word).for_each(&mut offer),
+            "explain" => Trouble::ALL.iter().map(|trouble| trouble.as_str()).for_each(&mut offer),
             "watch" => shows.for_each(&mut offer),
-            word => usage::of(word).into_iter().flat_map(|usage| usage.next).copied().for_each(&mut offer),
+            line => {
+                if let (word, "") = words::split_as_old(line) {
+                    usage::of(word).into_iter().flat_map(|usage| usage.next).copied().for_each(&mut offer);
+                }
+            }
         }
         Choices { typed: begun.len(), words }
     }
@@ -167,10 +178,10 @@ mod tests {
     fn tab_completes_the_next_word() {
         for (text, want, common) in [
             ("st", "status stats", "stat"),
-            ("v", "view votes", "v"),
-            ("watch no", "nodes", "nodes"),
+            ("cluster v", "view votes", "v"),
+            ("watch no", "node", "node"),
             ("watch  q", "qdisk", "qdisk"),
-            ("watch f", "fences", "fences"),
+            ("watch f", "fs", "fs"),
             ("watch config ", "show status", "s"),
             ("watch events ", "json", "json"),
             ("events ", "follow json", ""),
@@ -183,13 +194,13 @@ mod tests {
             ("watch cman_tool ", "status nodes version expected votes services", ""),
             ("x", "", ""),
             ("status json ", "", ""),
-            ("quorate nod", "nodes", "nodes"),
+            ("quorate nod", "node", "node"),
             ("quorate nodes ", "json", "json"),
         ] {
             let choices = Choices::after(text);
             assert_eq!((choices.words.join(" ").as_str(), choices.common()), (want, common), "{text}");
         }
-        assert_eq!(Choices::after("").words.len(), usage::WORDS.len());
+        assert_eq!(Choices::after("").words.len(), usage::WORDS.iter().filter(|it| it.is_offered()).count());
     }
 
     #[test]

@@ -40,7 +40,7 @@ impl Display for WithNames<'_, SilentDisk> {
             ),
             None if may_go => write!(
                 f,
-                "Check that it is still attached. If it is lost for good, see `quorate give-up {}`",
+                "Check that it is still attached. If it is lost for good, see `quorate recover give-up {}`",
                 index + 1
             ),
             None => f.write_str("Check that it is still attached"),

@@ -46,7 +46,7 @@ pub fn clause(snapshot: &Snapshot<'_>, reason: Reason, f: &mut Formatter<'_>) ->
         }
         Trouble::LargeFrames => write!(f, "{meaning} from {nodes}"),
         Trouble::LockNetwork => {
-            write!(f, "the first network to {nodes} fails, so locks hang (`quorate fence` ends the wait)")
+            write!(f, "the first network to {nodes} fails, so locks hang (`quorate node fence` ends the wait)")
         }
         Trouble::DataDisk => write!(f, "{disk} does not work"),
         Trouble::DiskChange => match status.disk(reason.index()).map(|disk| disk.role) {
@@ -66,9 +66,9 @@ pub fn clause(snapshot: &Snapshot<'_>, reason: Reason, f: &mut Formatter<'_>) ->
         Trouble::Blocked if let Some(first) = reason.nodes().first().map(|node| snapshot.name(node)) => {
             write!(f, "stalled storage on {nodes} blocks the file systems ")?;
             if status.is_witness {
-                return write!(f, "(`quorate fence {first}` ends the wait)");
+                return write!(f, "(`quorate node fence {first}` ends the wait)");
             }
-            write!(f, "(check the storage before `quorate fence {first}`)")
+            write!(f, "(check the storage before `quorate node fence {first}`)")
         }
         Trouble::RebootDue
             if let Some(installed) = agent.installed
@@ -83,7 +83,7 @@ pub fn clause(snapshot: &Snapshot<'_>, reason: Reason, f: &mut Formatter<'_>) ->
 /// Names the command that ends the wait for a silent member, if there is one.
 fn end_of_pause(snapshot: &Snapshot<'_>, f: &mut Formatter<'_>) -> fmt::Result {
     let Some(node) = snapshot.status.silent().first() else { return Ok(()) };
-    write!(f, " and waits for {0} (`quorate fence {0}` ends the wait)", snapshot.name(node))
+    write!(f, " and waits for {0} (`quorate node fence {0}` ends the wait)", snapshot.name(node))
 }
 
 fn service_clause(row: &Row<'_>, reason: Reason, f: &mut Formatter<'_>) -> fmt::Result {
@@ -154,7 +154,7 @@ pub fn advise(snapshot: &Snapshot<'_>, reason: Reason, emit: Emit<'_>) -> fmt::R
         )),
         Trouble::OldCopy => notes::outdated(snapshot, true, &mut |note| emit(format_args!("service {note}"))),
         Trouble::StrayCopy | Trouble::Stranded => {
-            emit(format_args!("{}. See `services`", fmt::from_fn(|f| clause(snapshot, reason, f))))
+            emit(format_args!("{}. See `service list`", fmt::from_fn(|f| clause(snapshot, reason, f))))
         }
         Trouble::Mismatch => {
             agent.mismatches.iter().try_for_each(|it| emit(format_args!("{}", WithNames(snapshot, *it))))
@@ -181,7 +181,7 @@ pub fn advise(snapshot: &Snapshot<'_>, reason: Reason, emit: Emit<'_>) -> fmt::R
         )),
         Trouble::LockNetwork => emit(format_args!(
             "GFS2 and OCFS2 use only the first network, and that fails between this node and {nodes}. Repair the \
-             network, or run `quorate fence NODE` for the node that has lost its connection"
+             network, or run `quorate node fence NODE` for the node that has lost its connection"
         )),
         Trouble::KeptOut => kept_out(snapshot, emit),
         Trouble::Paths if let Some(info) = agent.disks.get(reason.index()) => emit(format_args!(
@@ -232,14 +232,14 @@ pub fn how_to_restart(snapshot: &Snapshot<'_>) -> &'static str {
     if snapshot.agent.is_init {
         return "Reboot one node after the other from its new image";
     }
-    "When all nodes would boot with them, run `quorate rolling restart`"
+    "When all nodes would boot with them, run `quorate cluster restart`"
 }
 
 fn kept_out(snapshot: &Snapshot<'_>, emit: Emit<'_>) -> fmt::Result {
     snapshot.status.nodes.iter().filter(|node| node.kept_out_ms > 0).try_for_each(|node| {
         emit(format_args!(
             "{0} failed repeatedly and is kept out. It joins after {1} s more of uninterrupted heartbeats, or by \
-             `quorate admit {0}` on the coordinator",
+             `quorate node admit {0}` on the coordinator",
             snapshot.short_name(node.id).as_str(),
             node.kept_out_ms.div_ceil(1000)
         ))
@@ -264,7 +264,7 @@ fn forgets_keys(snapshot: &Snapshot<'_>, emit: Emit<'_>) -> fmt::Result {
     emit(format_args!(
         "{}{} forgets registrations when it loses power: an evicted node that has not rebooted can then write until \
          the disk is reserved again",
-        snapshot.data_device(first.index.into()),
+        WithNames(snapshot, Disk(first.index)),
         fmt::from_fn(|f| if others == 0 { Ok(()) } else { write!(f, ", like {others} more,") })
     ))
 }
@@ -278,11 +278,14 @@ fn end_of_blocking(snapshot: &Snapshot<'_>, node: NodeId, f: &mut Formatter<'_>)
     }
     if status.is_witness {
         let limit = Age(snapshot.agent.cluster.timing.max_blocking_ms().into());
-        return write!(f, "{name} is fenced after {limit} without its storage, or at once by `quorate fence {name}`");
+        return write!(
+            f,
+            "{name} is fenced after {limit} without its storage, or at once by `quorate node fence {name}`"
+        );
     }
     write!(
         f,
         "This node cannot show that the storage takes writes, so it fences nobody. Check the storage. If only the \
-         connection of {name} has failed, run `quorate fence {name}`"
+         connection of {name} has failed, run `quorate node fence {name}`"
     )
 }

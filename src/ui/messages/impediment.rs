@@ -15,14 +15,14 @@ impl Display for WithNames<'_, Impediment> {
             Impediment::Silent(nodes) => write!(
                 f,
                 "no answer comes from {}, and a change needs all members. Wait until the pause is over, or end the \
-                 wait with `fence {}`.",
+                 wait with `node fence {}`.",
                 some_nodes(snapshot, nodes),
                 nodes.first().map_or("", |node| snapshot.name(node))
             ),
             Impediment::NoDisk(disk) => write!(
                 f,
                 "{} does not answer, and a change needs a member that has all data disks. Bring the disk back. If \
-                 the disk is lost for good, run `give-up {}`.",
+                 the disk is lost for good, run `recover give-up {}`.",
                 WithNames(snapshot, Disk(disk)),
                 disk + 1
             ),

@@ -18,6 +18,7 @@ use crate::base::{NodeId, NodeSet, Phase, PrKey};
 use crate::cluster::event::SelfFence;
 use crate::cluster::status::{Stage, Waiting};
 use crate::config::Cluster;
+use crate::config::device::DiskName;
 
 /// A value whose text contains names from the snapshot.
 #[derive(Clone, Copy)]
@@ -160,7 +161,7 @@ impl Display for WithNames<'_, (NodeId, Mismatch)> {
 /// Names the first of these nodes that is not heard because of a mismatch.
 fn first_mismatch<'a>(snapshot: &'a Snapshot<'a>, nodes: NodeSet) -> Option<impl Display + 'a> {
     let (node, why) = nodes.iter().find_map(|node| Some((node, snapshot.mismatch(node)?)))?;
-    Some(fmt::from_fn(move |f| write!(f, "{} {}; see `nodes`", snapshot.name(node), Plain(why))))
+    Some(fmt::from_fn(move |f| write!(f, "{} {}; see `node list`", snapshot.name(node), Plain(why))))
 }
 
 /// The lost slots of the quorum disk, and the remedy.
@@ -172,7 +173,7 @@ impl Display for LostSlots<'_> {
         write!(
             f,
             "the slot of {} is damaged. Start the missing nodes, or make sure that they are off and run \
-             `quorate replace-slot {}` on this node",
+             `quorate recover replace-slot {}` on this node",
             WithNames(self.0, lost),
             lost.first().map_or("", |node| self.0.name(node))
         )
@@ -195,7 +196,7 @@ pub struct Disk(pub u8);
 
 impl Display for WithNames<'_, Disk> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "data disk {}", self.0.data_device(usize::from(self.1.0)))
+        write!(f, "data disk {}", DiskName(self.1.0.into()))
     }
 }
 
@@ -258,12 +259,16 @@ pub struct ResetReason<'a>(pub SelfFence, pub &'a Cluster);
 
 impl Display for ResetReason<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let device = |disk: u8| self.1.device(disk.into()).unwrap_or("?");
+        let device = |disk: u8| DiskName(disk.into());
         match self.0 {
             SelfFence::Evicted(view) | SelfFence::Excluded(view) => {
                 let by =
                     view.term.node.and_then(|id| self.1.node(id)).map_or("another node", |node| node.name.as_str());
-                write!(f, "the others have evicted this node (view {}); `fences` on {by} shows why", view.number())
+                write!(
+                    f,
+                    "the others have evicted this node (view {}); `cluster fences` on {by} shows why",
+                    view.number()
+                )
             }
             SelfFence::KeyGone { disk } => {
                 write!(f, "this node's key is gone from data disk {}, so it is fenced", device(disk))

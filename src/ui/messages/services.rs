@@ -205,7 +205,7 @@ impl Display for WithNames<'_, (ServiceId, NodeSet, Obstacle)> {
             Obstacle::NotMember => "not a member; start or reconnect it",
             Obstacle::Drained => {
                 let first = nodes.first().map_or("", |node| snapshot.name(node));
-                return write!(f, "drained until `undrain {first}`");
+                return write!(f, "drained until `node undrain {first}`");
             }
             Obstacle::Apart(rival) => {
                 let rival = WithNames(snapshot, rival);
@@ -222,7 +222,7 @@ impl Display for WithNames<'_, (ServiceId, NodeSet, Obstacle)> {
             Obstacle::StoppedHere => "stopped there by an operator while the cluster could not agree on that",
             Obstacle::NoDisk(disk) => {
                 let disk = WithNames(snapshot, Disk(disk));
-                return write!(f, "it has no {disk}, or gets no answer from it; see `keys` there");
+                return write!(f, "it has no {disk}, or gets no answer from it; see `disk list` there");
             }
             Obstacle::Failed(failure) => {
                 return write!(f, "{}; {}", WithNames(snapshot, (id, failure)), remedy(snapshot, id, failure));
@@ -270,7 +270,7 @@ impl Display for WithNames<'_, ServiceEvent> {
             ServiceEvent::State(id, node, State::Stuck) => {
                 write!(
                     f,
-                    "ALARM: service {} cannot be stopped on {}. `services` says whether that node will be reset.",
+                    "ALARM: service {} cannot be stopped on {}. `service list` says whether that node will be reset.",
                     name(id),
                     on(node)
                 )
@@ -294,13 +294,13 @@ impl Display for WithNames<'_, ServiceEvent> {
             }
             ServiceEvent::Tainted(id, node) => write!(
                 f,
-                "ALARM: a disk has failed under service {} on {}. `services` says what happens next.",
+                "ALARM: a disk has failed under service {} on {}. `service list` says what happens next.",
                 name(id),
                 on(node)
             ),
             ServiceEvent::Found(id, node, resource) => write!(
                 f,
-                "ALARM: {} of service {} is active on {}, where the cluster has not started it. See `services`.",
+                "ALARM: {} of service {} is active on {}, where the cluster has not started it. See `service list`.",
                 resource_name(snapshot, id, resource),
                 name(id),
                 on(node)
@@ -313,7 +313,7 @@ impl Display for WithNames<'_, ServiceEvent> {
             ),
             ServiceEvent::GaveUp(id, pause_ms) => write!(
                 f,
-                "ALARM: this node gives up service {}, and does not try it again for {}. See `services`.",
+                "ALARM: this node gives up service {}, and does not try it again for {}. See `service list`.",
                 name(id),
                 Age(pause_ms.into())
             ),
@@ -338,7 +338,7 @@ impl Display for WithNames<'_, ServiceEvent> {
                 ),
                 Verb::Conflict => write!(
                     f,
-                    "ALARM: service {} is active on several nodes; stopping it on all. `services` says what to do.",
+                    "ALARM: service {} is active on several nodes; stopping it on all. `service list` says what to do.",
                     name(request.service)
                 ),
                 _ => write!(f, "The cluster agreed on `{}`, requested on {}.", WithNames(snapshot, request), on(by)),

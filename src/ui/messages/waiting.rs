@@ -47,7 +47,7 @@ impl Display for WithNames<'_, Waiting> {
             Waiting::Nothing => f.write_str("nothing"),
             Waiting::Startup => f.write_str(
                 "the first reads of the disks and the first heartbeats. If this persists, a disk does not answer: see \
-                 `qdisk` and `keys`",
+                 `qdisk` and `disk list`",
             ),
             Waiting::Clock => f.write_str(
                 "the machine's clock, which is not set, or a quorum disk that it can read and write: one of them must \
@@ -65,10 +65,12 @@ impl Display for WithNames<'_, Waiting> {
                     return write!(f, "Missing: {missing}. On the quorum disk, {}", LostSlots(snapshot));
                 }
                 if missing.is_empty() {
-                    return f.write_str("`votes` shows which do not count");
+                    return f.write_str("`cluster votes` shows which do not count");
                 }
                 if qdisk.is_some() && !snapshot.status.flags.contains(NodeFlags::SCORE_OK) {
-                    f.write_str("This node's score is too low for the quorum disk's votes: see `heuristics`. ")?;
+                    f.write_str(
+                        "This node's score is too low for the quorum disk's votes: see `cluster heuristics`. ",
+                    )?;
                 }
                 write!(f, "Start or reconnect {}", WithNames(snapshot, missing))?;
                 match qdisk.filter(|qdisk| !qdisk.usable && have + u32::from(qdisk.votes) >= need) {
@@ -88,7 +90,7 @@ impl Display for WithNames<'_, Waiting> {
             Waiting::Network(nodes) => write!(
                 f,
                 "heartbeats from {}: the quorum disk shows that they are running. If this persists, repair the \
-                 network, or `fence` or switch off the nodes that this one cannot hear",
+                 network, or `node fence` or switch off the nodes that this one cannot hear",
                 WithNames(snapshot, nodes)
             ),
             Waiting::Coordinator(node) if node == snapshot.status.node => f.write_str("a new view to be agreed"),
@@ -142,7 +144,7 @@ impl Display for WithNames<'_, Waiting> {
                 write!(f, "the end of the last writes of {} on an NVMe disk. ", WithNames(snapshot, nodes))?;
                 f.write_str(if snapshot.status.nodes.iter().any(|node| node.ack_refused.is_none()) {
                     "If this lasts longer than a minute, restart that machine, or switch it off and confirm that \
-                     here with `confirm-off NODE`"
+                     here with `recover confirm-off NODE`"
                 } else {
                     "If this lasts for minutes, the target hangs: see its log"
                 })
@@ -150,13 +152,13 @@ impl Display for WithNames<'_, Waiting> {
             Waiting::LateRegister(nodes) => write!(
                 f,
                 "proof that {} is off. A data disk had lost its keys, and that node may still register again. Restart \
-                 its machine, or switch it off and confirm that here with `confirm-off NODE`",
+                 its machine, or switch it off and confirm that here with `recover confirm-off NODE`",
                 WithNames(snapshot, nodes)
             ),
             Waiting::Fencing(nodes) => write!(
                 f,
                 "proof that {} can no longer write. If this persists, the coordinator cannot reach a data disk: see \
-                 `keys` there",
+                 `disk list` there",
                 WithNames(snapshot, nodes)
             ),
             Waiting::EarlierKey { disk: index } => write!(
@@ -169,7 +171,7 @@ impl Display for WithNames<'_, Waiting> {
                 write!(f, "{} to confirm the new view. A node that stays silent is evicted", WithNames(snapshot, nodes))
             }
             Waiting::Proof => {
-                f.write_str("proof that only members can write to the data disks. If this persists, see `keys`")
+                f.write_str("proof that only members can write to the data disks. If this persists, see `disk list`")
             }
             Waiting::Registering => f.write_str("this node's own registration on the data disks"),
             Waiting::JoinAnswer => f.write_str("the coordinator to confirm this node's keys"),

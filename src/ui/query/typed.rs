@@ -5,11 +5,12 @@ use core::fmt::{self, Display, Formatter};
 use heapless::Vec;
 
 use super::rhcs::{FIELDS_MAX, Field, NodeOptions, RhcsQuery, TypedName};
-use crate::ui::declined;
+use crate::health::Trouble;
 use crate::ui::getopt::{Part, Parts};
 use crate::ui::request::{NodeName, Request, ServiceCommand};
 use crate::ui::topic::{Form, Topic};
 use crate::ui::usage::{self, Kind, Usage};
+use crate::ui::{declined, remedies, words};
 
 /// A typed line.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,6 +21,8 @@ pub enum Query {
     Help,
     /// The usage of one command.
     HelpOn(&'static Usage),
+    /// The remedy of a kind of reason, or the list of all kinds.
+    Explain(Option<Trouble>),
     /// One topic.
     Show(Topic, Form),
     /// All counters and gauges, for Prometheus.
@@ -47,8 +50,11 @@ pub enum Query {
 impl Query {
     /// Parses a line: a topic as `topic`, `topic json` or `topic --json`, a command of RHCS, or a request.
     pub fn parse(line: &str) -> Query {
-        let mut words = line.split_ascii_whitespace();
-        let Some(first) = words.next() else { return Query::Empty };
+        let (first, rest) = words::split_as_old(line);
+        let words = rest.split_ascii_whitespace();
+        if first.is_empty() {
+            return Query::Empty;
+        }
         let first = if first == "?" { "help" } else { first };
         if let Some(why) = declined::sentence(first, words.clone()) {
             return Query::Declined(why);
@@ -66,7 +72,7 @@ impl Query {
         match self {
             Query::Show(..) | Query::Metrics | Query::Config | Query::ConfigStatus(_) | Query::Rhcs(_) => true,
             Query::Empty | Query::Help | Query::HelpOn(_) | Query::Do(_) | Query::May(_) | Query::Names => false,
-            Query::Declined(_) | Query::Misused(_) | Query::Unknown => false,
+            Query::Explain(_) | Query::Declined(_) | Query::Misused(_) | Query::Unknown => false,
         }
     }
 }
@@ -84,6 +90,8 @@ impl Display for Query {
             Query::Rhcs(query) => query.fmt(f),
             Query::Do(request) => request.fmt(f),
             Query::May(request) => write!(f, "may {request}"),
+            Query::Explain(None) => f.write_str("explain"),
+            Query::Explain(Some(trouble)) => write!(f, "explain {}", trouble.as_str()),
             Query::Help => f.write_str("help"),
             Query::HelpOn(usage) => write!(f, "help {}", usage.word),
             Query::Empty | Query::Names | Query::Declined(_) | Query::Misused(_) | Query::Unknown => Ok(()),
@@ -98,6 +106,14 @@ fn command<'a>(first: &str, mut words: impl Iterator<Item = &'a str> + Clone) ->
     }
     match first {
         "help" if words.clone().count() == 1 => return usage::of(words.next()?).map(Query::HelpOn),
+        "help" if words.clone().count() == 2 => {
+            let (noun, verb) = (words.next()?, words.next()?);
+            return usage::of(words::of_new(noun, verb).map_or(noun, |alias| alias.old)).map(Query::HelpOn);
+        }
+        "explain" if words.clone().count() <= 1 => {
+            return words.next().map(remedies::find).transpose().ok().map(Query::Explain);
+        }
+        "status" if words.clone().eq(["-v"]) => return Some(Query::Show(Topic::Details, Form::Text)),
         "clustat" => return clustat(words),
         "clusvcadm" => return clusvcadm(words),
         "cman_tool" => return cman_tool(words),

@@ -4,13 +4,14 @@ use core::fmt::{self, Write};
 
 use super::super::disk_changes::{notes, role_name};
 use super::super::json::Json;
-use super::super::messages::{Age, Plain, WithNames, qdisk_trouble};
+use super::super::messages::{Age, Count, Plain, WithNames, qdisk_trouble};
 use super::super::snapshot::Snapshot;
 use super::super::wrap::Wrap;
 use super::view::Uuid;
 use crate::base::PrKey;
 use crate::cluster::Settings;
 use crate::cluster::status::{DataStatus, DiskRole};
+use crate::config::device::DiskName;
 
 /// `status` names at most this many disks that come or go.
 const CHANGES_MAX: usize = 4;
@@ -26,14 +27,10 @@ pub(super) fn changes_text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt:
     let mut count = 0;
     notes(snapshot, &mut |disk, note| {
         count += 1;
-        if count > CHANGES_MAX {
-            Ok(())
-        } else {
-            writeln!(out, "Data disk {} {note}.", snapshot.data_device(disk.index.into()))
-        }
+        if count > CHANGES_MAX { Ok(()) } else { writeln!(out, "Data disk {} {note}.", DiskName(disk.index.into())) }
     })?;
     if count > CHANGES_MAX {
-        writeln!(out, "{} more disks come or go; see `keys`.", count - CHANGES_MAX)
+        writeln!(out, "{} more disks come or go; see `disk list`.", count - CHANGES_MAX)
     } else {
         Ok(())
     }
@@ -47,7 +44,12 @@ fn head(snapshot: &Snapshot<'_>, disk: &DataStatus, out: &mut Wrap<'_>) -> fmt::
         DiskRole::Active => "NOT in use",
         role => role_name(role),
     };
-    writeln!(out, "{}: {state}", snapshot.data_device(disk.index.into()))?;
+    let index = usize::from(disk.index);
+    write!(out, "{} ({}): {state}", DiskName(index), snapshot.data_device(index))?;
+    match snapshot.agent.disks.get(index).map(|info| info.paths) {
+        Some(paths) if paths.known > 0 => writeln!(out, ", {} of {}", paths.in_use, Count(paths.known.into(), "path"))?,
+        _ => writeln!(out)?,
+    }
     if let Some(why) = &disk.refused {
         writeln!(out, "    {}.", Plain(*why))?;
     }
@@ -107,6 +109,7 @@ pub(super) fn keys_json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Re
 }
 
 fn disk_json(snapshot: &Snapshot<'_>, disk: &DataStatus, row: &mut Json<'_>) -> fmt::Result {
+    row.text("name", DiskName(disk.index.into()))?;
     row.text("device", snapshot.data_device(disk.index.into()))?;
     row.number("id", disk.index + 1)?;
     row.text("role", role_name(disk.role))?;

@@ -99,7 +99,7 @@ pub(super) fn status_line(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::R
     if let Some(restart_s @ 1..) = unseen.filter_map(NodeFailure::unseen_restart_s).max() {
         write!(out, ". The last started again at {}", local_date(snapshot, restart_s))?;
     }
-    writeln!(out, "; see `fences`")
+    writeln!(out, "; see `cluster fences`")
 }
 
 /// The last failures of configured nodes, oldest first. Of many only the latest, so that they fit a console's buffer.

@@ -14,7 +14,7 @@ const INDENT: usize = 6;
 
 /// Writes the score for the other commands, and the effect of a low one. Nothing if there are no heuristics.
 pub(super) fn score_line(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    score(snapshot, "; see `heuristics`", out)
+    score(snapshot, "; see `cluster heuristics`", out)
 }
 
 fn score(snapshot: &Snapshot<'_>, see: &str, out: &mut Wrap<'_>) -> fmt::Result {

@@ -99,7 +99,7 @@ impl Display for WithNames<'_, LockspaceWait> {
                 write!(f, "{} to report whether it is in the lockspace", WithNames(self.0, nodes))
             }
             LockspaceWait::Coordinator(node) => {
-                write!(f, "the coordinator {}; see `lockspaces` there", WithNames(self.0, node))
+                write!(f, "the coordinator {}; see `fs lockspaces` there", WithNames(self.0, node))
             }
             LockspaceWait::Kernel => f.write_str("this node's kernel; see its log if this persists"),
         }

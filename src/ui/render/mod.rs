@@ -12,6 +12,7 @@ mod lockspaces;
 mod metrics;
 mod mounts;
 mod nodes;
+mod overview;
 mod plocks;
 mod rhcs;
 mod services;
@@ -31,6 +32,7 @@ use core::fmt::{self, Write};
 
 use super::json::Json;
 use super::query::Query;
+use super::remedies;
 use super::snapshot::Snapshot;
 use super::topic::{Form, Topic};
 use super::wrap::Wrap;
@@ -40,7 +42,7 @@ use crate::config::show;
 /// Whether the answer is negative, which sets the command's exit code.
 pub fn is_negative(query: &Query, snapshot: &Snapshot<'_>) -> bool {
     match query {
-        Query::Show(Topic::Status, _) => !snapshot.status.quorate,
+        Query::Show(Topic::Status | Topic::Details, _) => !snapshot.status.quorate,
         Query::Show(Topic::Gate, _) => !snapshot.may_mount(),
         Query::ConfigStatus(_) => configuration::waits(snapshot),
         Query::Rhcs(query) => rhcs::is_negative(query, snapshot),
@@ -52,6 +54,8 @@ pub fn is_negative(query: &Query, snapshot: &Snapshot<'_>) -> bool {
 pub fn query(query: &Query, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     match query {
         Query::Show(topic, form) => render(*topic, *form, snapshot, out),
+        Query::Explain(Some(trouble)) => remedies::explain(*trouble, out),
+        Query::Explain(None) => remedies::list(out),
         Query::Metrics => metrics::text(snapshot, out),
         // Lines are not wrapped, so that the text can be copied.
         Query::Config => show::toml(snapshot.agent.cluster, out),
@@ -72,7 +76,9 @@ pub fn render(topic: Topic, form: Form, snapshot: &Snapshot<'_>, out: &mut dyn W
         Form::Text => {
             let mut text = Wrap::new(out, 4);
             match topic {
-                Topic::Status => status::text(snapshot, &mut text),
+                Topic::Status => overview::text(snapshot, &mut text),
+                Topic::Details => status::text(snapshot, &mut text),
+                Topic::FileSystems => mounts::list(snapshot, &mut text),
                 Topic::Nodes => nodes::text(snapshot, &mut text),
                 Topic::Services => services::text(snapshot, &mut text),
                 Topic::View => view::text(snapshot, &mut text),
@@ -90,7 +96,8 @@ pub fn render(topic: Topic, form: Form, snapshot: &Snapshot<'_>, out: &mut dyn W
             }
         }
         Form::Json => document(topic.as_str(), snapshot, out, |json| match topic {
-            Topic::Status => status::json(snapshot, json),
+            Topic::Status | Topic::Details => status::json(snapshot, json),
+            Topic::FileSystems => mounts::json(snapshot, json),
             Topic::Nodes => nodes::json(snapshot, json),
             Topic::Services => services::json(snapshot, json),
             Topic::View => view::json(snapshot, json),

@@ -1,12 +1,13 @@
-//! The mounts of the configuration and of /etc/fstab, as part of `status`.
+//! The mounts of the configuration and of /etc/fstab, for `fs list` and as part of `status -v`.
 
 use core::fmt::{self, Display, Formatter, Write};
 
 use super::super::json::Json;
 use super::super::messages::mounts::Trouble;
-use super::super::messages::{Age, When};
+use super::super::messages::{Age, When, WithNames};
 use super::super::snapshot::{MountInfo, MountState, MountWait, Snapshot};
 use super::super::wrap::Wrap;
+use crate::base::NodeSet;
 use crate::config::Mount;
 
 /// Longer than a mount takes when it waits for another node's journal to be replayed.
@@ -33,6 +34,35 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     Ok(())
 }
 
+/// `fs list`.
+pub(super) fn list(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
+    if snapshot.mounts().next().is_none() {
+        return writeln!(out, "This node has no shared file system. `quorate fs create` makes one.");
+    }
+    for (mount, info) in snapshot.mounts() {
+        write!(out, "{} ({} on {}): {}", mount.directory, mount.kind, mount.device, state(snapshot, mount, info))?;
+        if let Some(lockspace) = snapshot.lockspace_of(mount) {
+            write!(out, " on {}", WithNames(snapshot, lockspace.members))?;
+        }
+        match reason(snapshot, mount, info) {
+            Some(reason) => writeln!(out, " here; {reason}")?,
+            None => writeln!(out)?,
+        }
+    }
+    Ok(())
+}
+
+/// One word. A file system is blocked while it waits for a fence, or for a node that has lost its storage.
+pub(super) fn state(snapshot: &Snapshot<'_>, mount: &Mount, info: &MountInfo) -> &'static str {
+    let waits = !snapshot.may_mount()
+        || !snapshot.status.blockers().is_empty()
+        || snapshot.lockspace_of(mount).is_some_and(|lockspace| lockspace.waits.is_some());
+    match info.state {
+        MountState::Mounted { .. } if waits && snapshot.agent.leaving.is_none() => "blocked",
+        state => word(state),
+    }
+}
+
 pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
     json.list("mounts", |list| {
         snapshot.mounts().try_for_each(|(mount, info)| {
@@ -42,6 +72,9 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                 row.text("type", &mount.kind)?;
                 row.text("options", &mount.options)?;
                 row.text("state", word(info.state))?;
+                row.flag("blocked", state(snapshot, mount, info) == "blocked")?;
+                let nodes = snapshot.lockspace_of(mount).map_or(NodeSet::EMPTY, |lockspace| lockspace.members);
+                row.list("mounted_on", |list| super::ids(nodes, list))?;
                 row.number("state_ms_ago", snapshot.agent.now_ms.saturating_sub(info.since_ms))?;
                 row.maybe_text("reason", reason(snapshot, mount, info))?;
                 let took_ms = match info.state {
@@ -88,7 +121,7 @@ fn reason<'a>(snapshot: &Snapshot<'a>, mount: &'a Mount, info: &MountInfo) -> Op
                     mount.directory
                 ),
                 MountState::Mounting if crate::config::mount::uses_dlm(&mount.kind) => {
-                    f.write_str("waiting for the kernel; see `lockspaces`")?;
+                    f.write_str("waiting for the kernel; see `fs lockspaces`")?;
                     // docs/internals/protocol/lockspaces.md, "A mount that never ends".
                     if *age_ms < SLOW_MS {
                         Ok(())

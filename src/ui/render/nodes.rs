@@ -165,7 +165,7 @@ pub(super) fn tolerated(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Res
         writeln!(out, "Tolerated pause: {name} may be paused for {time}{why}")?;
     }
     if let more @ 1.. = reasons.count() {
-        writeln!(out, "Tolerated pause: {more} more; see `nodes --json`")?;
+        writeln!(out, "Tolerated pause: {more} more; see `node list --json`")?;
     }
     match all().map(|(_, tolerated)| tolerated).find(|tolerated| matches!(tolerated, Tolerance::Learning(_))) {
         Some(Tolerance::Learning(ms)) => {

@@ -97,7 +97,7 @@ fn state(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
         ),
         Some(server) if is_stalled(snapshot) => writeln!(
             out,
-            "Requests wait for the coordinator, {}. See `status`, and `plocks` there. Check that UDP port {port} is \
+            "Requests wait for the coordinator, {}. See `status`, and `fs locks` there. Check that UDP port {port} is \
              open between the nodes.",
             WithNames(snapshot, server)
         ),

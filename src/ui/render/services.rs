@@ -41,7 +41,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     notes::outdated(snapshot, false, &mut |note| writeln!(out, "{note}."))?;
     if let Some(first) = snapshot.drained().first() {
         let drained = WithNames(snapshot, snapshot.drained());
-        writeln!(out, "Drained: {drained}. `undrain {}` lets it run services again.", snapshot.name(first))?;
+        writeln!(out, "Drained: {drained}. `node undrain {}` lets it run services again.", snapshot.name(first))?;
     }
     match snapshot.agent.services.pending {
         Some(request) => writeln!(out, "Waiting for the cluster to agree on `{}`.", WithNames(snapshot, request)),
@@ -70,7 +70,7 @@ pub(super) fn down_line(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Res
     let Some(first) = down.next() else { return Ok(()) };
     write!(out, "Services NOT running: {} ({})", first.name(), first.condition().as_str())?;
     down.try_for_each(|row| write!(out, ", {} ({})", row.name(), row.condition().as_str()))?;
-    writeln!(out, "; see `services`")
+    writeln!(out, "; see `service list`")
 }
 
 /// The line in `status`, if there are services.
@@ -96,7 +96,7 @@ pub(super) fn status_line(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::R
             condition => write!(out, "; {} {}", row.name(), condition.as_str())?,
         }
     }
-    writeln!(out, "; see `services`")
+    writeln!(out, "; see `service list`")
 }
 
 pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {

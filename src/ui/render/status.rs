@@ -1,5 +1,5 @@
-//! `status`: first the summary and whatever needs attention, then the details. The votes are written as by `cman_tool
-//! status`.
+//! `status -v`: first the summary and whatever needs attention, then the details. The votes are written as by
+//! `cman_tool status`.
 
 use core::fmt::{self, Write};
 
@@ -7,6 +7,7 @@ use super::super::disk_changes::reboot_reason;
 use super::super::health::{self, alarms, warnings};
 use super::super::json::Json;
 use super::super::messages::{Age, Now, WithNames, phase, qdisk_trouble, stage, waiting_kind};
+use super::super::remedies::remedy;
 use super::super::snapshot::{Leaving, Snapshot};
 use super::super::wrap::Wrap;
 use super::{stats, summary};
@@ -82,7 +83,7 @@ fn details(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
 }
 
 /// The method of a fence, once the targets are known.
-fn fencing_line(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
+pub(super) fn fencing_line(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     if snapshot.status.active_disks().any(|disk| disk.abort.is_none()) {
         return Ok(());
     }
@@ -151,6 +152,7 @@ fn health_json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
                 json.text("kind", reason.trouble.as_str())?;
                 json.text("health", reason.trouble.severity().verdict())?;
                 json.flag("pending", !reason.counts(&snapshot.agent.lasting))?;
+                json.text("next_step", remedy(reason.trouble).next_step)?;
                 json.text("text", clause)
             })
         })

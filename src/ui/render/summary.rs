@@ -10,6 +10,9 @@ use crate::cluster::requests::DepartureReason;
 use crate::cluster::status::{NodeStatus, Stage, Waiting};
 use crate::disk::NodeFlags;
 
+/// The state of the storage when nothing is wrong with it.
+pub(super) const AVAILABLE: &str = "may be used";
+
 /// Passes each of the lines to `emit`.
 pub(super) fn lines(snapshot: &Snapshot<'_>, emit: &mut dyn FnMut(fmt::Arguments<'_>) -> fmt::Result) -> fmt::Result {
     emit(format_args!("Health: {}", Verdict(snapshot)))?;
@@ -52,24 +55,24 @@ fn fatal_failures(nodes: &mut dyn Iterator<Item = &NodeStatus>, qdisk_votes: u32
     failures
 }
 
-fn has_left(snapshot: &Snapshot<'_>) -> bool {
+pub(super) fn has_left(snapshot: &Snapshot<'_>) -> bool {
     snapshot.agent.leaving == Some(Leaving::Gone)
 }
 
-fn is_online(snapshot: &Snapshot<'_>, node: &NodeStatus) -> bool {
+pub(super) fn is_online(snapshot: &Snapshot<'_>, node: &NodeStatus) -> bool {
     node.member && snapshot.is_seen(node)
 }
 
-fn quorum(snapshot: &Snapshot<'_>, f: &mut Formatter<'_>) -> fmt::Result {
+pub(super) fn quorum(snapshot: &Snapshot<'_>, f: &mut Formatter<'_>) -> fmt::Result {
     let status = snapshot.status;
     let (expected, needed) = (Count(status.expected_votes as usize, "vote"), status.quorum);
     match (status.waiting_for, status.stage) {
         _ if has_left(snapshot) => f.write_str("no, this node has left the cluster"),
         _ if status.quorate => {
-            write!(f, "yes, {} of {expected}, {needed} needed ", status.total_votes)?;
+            write!(f, "yes, {} of {expected}, {needed} needed; ", status.total_votes)?;
             match may_fail(snapshot) {
-                0 => f.write_str("(no more may fail)"),
-                count => write!(f, "({count} more may fail)"),
+                0 => f.write_str("cannot survive a node failure"),
+                count => write!(f, "can survive {}", Count(count as usize, "node failure")),
             }
         }
         (_, Stage::Excluded) => f.write_str("no, the others are evicting this node"),
@@ -115,7 +118,7 @@ fn why_offline(snapshot: &Snapshot<'_>, node: &NodeStatus, f: &mut Formatter<'_>
     write!(f, " ({what} {})", When(snapshot, at_ms))
 }
 
-fn storage(snapshot: &Snapshot<'_>) -> &'static str {
+pub(super) fn storage(snapshot: &Snapshot<'_>) -> &'static str {
     let status = snapshot.status;
     match status.gate_open {
         _ if status.self_fence.is_some() => "must not be used; this machine is about to reset itself",
@@ -129,6 +132,6 @@ fn storage(snapshot: &Snapshot<'_>) -> &'static str {
         Some(_) if !snapshot.status.blockers().is_empty() => {
             "in use, but locks may wait for a node without its storage"
         }
-        Some(_) => "may be used",
+        Some(_) => AVAILABLE,
     }
 }

@@ -41,7 +41,7 @@ impl Display for NamedLoss<'_> {
             NoPlace::Unable(node, Obstacle::Apart(rival)) => {
                 write!(f, "{} runs {}, from which it must stay apart", self.node(node), self.service(rival))
             }
-            NoPlace::Unable(node, _) => write!(f, "{} cannot run it; see `services`", self.node(node)),
+            NoPlace::Unable(node, _) => write!(f, "{} cannot run it; see `service list`", self.node(node)),
         }
     }
 }

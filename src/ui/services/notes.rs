@@ -71,7 +71,7 @@ fn silent(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     let owner = row.holders().first().map_or("", |node| row.snapshot.name(node));
     emit(format_args!(
         "no answer comes from {owner}. No other node starts the service while that pause is tolerated. If {owner} has \
-         failed, `fence {owner}` ends the wait."
+         failed, `node fence {owner}` ends the wait."
     ))
 }
 
@@ -160,10 +160,13 @@ fn tainted(row: &Row<'_>, node: NodeId, emit: Emit<'_>) -> fmt::Result {
             }
             Some(Some(TaintedNotReset::Holds(other))) => {
                 let other = WithNames(snapshot, other);
-                return write!(f, "{on} is not reset, because {other} would be lost. `fence {on}` does it anyway.");
+                return write!(
+                    f,
+                    "{on} is not reset, because {other} would be lost. `node fence {on}` does it anyway."
+                );
             }
             Some(Some(TaintedNotReset::ResetUsed)) => {
-                return write!(f, "{on} is not reset, because another node was. `fence {on}` does it anyway.");
+                return write!(f, "{on} is not reset, because another node was. `node fence {on}` does it anyway.");
             }
             Some(Some(TaintedNotReset::NoHeir)) => "no other node could take over",
             Some(None) if row.is_needed_for_quorum(node) => "the cluster would lose quorum without it",
@@ -183,7 +186,7 @@ fn waiting(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     if row.has(Flags::FROZEN) || !row.tainted().is_empty() {
         Ok(())
     } else if let Some(node) = snapshot.status.silent().first().map(|node| snapshot.name(node)) {
-        emit(format_args!("waiting for {node}, from which no answer comes. `fence {node}` ends the wait."))
+        emit(format_args!("waiting for {node}, from which no answer comes. `node fence {node}` ends the wait."))
     } else if snapshot.status.stage != Stage::Active {
         emit(format_args!("waiting for the view to be activated; see `status`."))
     } else if !unsure.is_empty() {
@@ -239,7 +242,7 @@ fn held(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
             Fate::Asks(why) if outdated => emit(format_args!("{on} keeps trying, and is not reset, because {why}.")),
             Fate::Asks(why) if row.obstacle(node) == Some(Obstacle::Drained) && row.is_enabled() => emit(format_args!(
                 "{on} keeps trying, and is not reset, because {why}. `service restart {name} --force` resets the \
-                 machine {on}; `undrain {on}`, then `service start {name}` calls the stop off."
+                 machine {on}; `node undrain {on}`, then `service start {name}` calls the stop off."
             )),
             Fate::Asks(why) => emit(format_args!(
                 "{on} keeps trying, and is not reset, because {why}. `service {} {name} --force` resets the machine \

@@ -32,7 +32,7 @@ pub fn answer(command: &ServiceCommand, snapshot: &Snapshot<'_>, out: &mut dyn W
         return match services.overview.is_some_and(|overview| overview.outdated(asked.service).is_empty()) {
             true => print(Done, "No member holds it any more."),
             false if snapshot.agent.request_pending || services.pending.is_some() => print(Waiting, UNCONFIRMED),
-            false => print(Failed, "A stop still runs, or a mount, a volume or a process remains; see `services`."),
+            false => print(Failed, "A stop still runs, or a mount, a volume or a process remains; see `service list`."),
         };
     }
     let row = rows(snapshot).find(|row| row.service.id() == asked.service);
@@ -180,7 +180,7 @@ fn of_node(drain: bool, node: NodeId, snapshot: &Snapshot<'_>, out: &mut dyn Wri
         if let Some(row) = rows(snapshot).find(|row| of_drain(drain, node, row) == progress) {
             describe(progress, &row, None, out)?;
             if progress == Failed {
-                writeln!(out, "{name} stays drained until `undrain {name}`.")?;
+                writeln!(out, "{name} stays drained until `node undrain {name}`.")?;
             }
             return Ok(progress.into());
         }
@@ -189,7 +189,7 @@ fn of_node(drain: bool, node: NodeId, snapshot: &Snapshot<'_>, out: &mut dyn Wri
         |row: &Row<'_>| row.is_enabled() && row.condition() != Condition::Running && !row.failed_on().is_empty();
     if let Some(row) = rows(snapshot).find(|row| drain && has_failed(row)) {
         describe(Failed, &row, None, out)?;
-        writeln!(out, "{name} stays drained until `undrain {name}`.")?;
+        writeln!(out, "{name} stays drained until `node undrain {name}`.")?;
         return Ok(Failed.into());
     }
     writeln!(out, "{name} {}.", if drain { "is drained, and runs no service" } else { "may run services again" })?;
@@ -198,7 +198,7 @@ fn of_node(drain: bool, node: NodeId, snapshot: &Snapshot<'_>, out: &mut dyn Wri
         (Condition::Running, Some(owner)) => {
             writeln!(out, "Service {} is running on {}.", row.name(), snapshot.name(owner))
         }
-        _ => writeln!(out, "Service {} is NOT running; see `services`.", row.name()),
+        _ => writeln!(out, "Service {} is NOT running; see `service list`.", row.name()),
     })?;
     Ok(Done.into())
 }

@@ -48,13 +48,13 @@ pub fn refusal(
     let row = Row::named(snapshot, name);
     match why {
         ServiceRefused::NotOutdated => {
-            writeln!(out, "no member is stuck with a removed or changed service `{name}`; `services` lists those.")
+            writeln!(out, "no member is stuck with a removed or changed service `{name}`; `service list` lists those.")
         }
         _ if snapshot.agent.cluster.services.is_empty() => writeln!(out, "the configuration has no [[service]]."),
         _ if command.service.is_some() && row.is_none() => {
-            writeln!(out, "the configuration has no service `{name}`; `services` lists them.")
+            writeln!(out, "the configuration has no service `{name}`; `service list` lists them.")
         }
-        ServiceRefused::Unknown => writeln!(out, "the configuration has no such node; `nodes` lists them."),
+        ServiceRefused::Unknown => writeln!(out, "the configuration has no such node; `node list` lists them."),
         ServiceRefused::NoQuorum => {
             writeln!(out, "this node is not in a view with quorum (see `status`). Run it on one that is.")
         }
@@ -99,7 +99,7 @@ pub fn consequences(command: &ServiceCommand, snapshot: &Snapshot<'_>, f: &mut F
     }
     let Some(row) = rows(snapshot).find(|row| row.service.id() == request.service) else {
         let node = request.node.unwrap_or(snapshot.status.node);
-        write!(f, "{0} will run no services until `undrain {0}`, even after a reboot.", snapshot.name(node))?;
+        write!(f, "{0} will run no services until `node undrain {0}`, even after a reboot.", snapshot.name(node))?;
         return evacuation(node, "is frozen, and stays there", snapshot, f);
     };
     let (name, holders) = (row.name(), row.holders());

@@ -190,7 +190,7 @@ pub fn request(line: &str) {
                 assert!(matches!(code, Some(0 | 1)), "{head}");
                 assert!(form == Form::Text || serde_json::from_str::<serde_json::Value>(body).is_ok());
             }
-            Query::Help | Query::HelpOn(_) => assert_eq!(code, Some(0)),
+            Query::Help | Query::HelpOn(_) | Query::Explain(_) => assert_eq!(code, Some(0)),
             Query::Declined(_) => return assert_eq!(code, Some(1)),
             Query::Metrics | Query::Config | Query::ConfigStatus(_) | Query::Rhcs(_) | Query::Do(_) => {
                 assert!(matches!(code, Some(0 | 1)), "{line:?}")

@@ -145,7 +145,7 @@ fn a_removed_node_learns_of_its_removal_and_stays_out() {
     );
     let mut removed = lab.start(3);
     removed.wait_line("This node was removed from the cluster, which runs configuration 2");
-    let status = unwrapped(&lab.quorate(3, &["status"]).1);
+    let status = unwrapped(&lab.quorate(3, &["status", "-v"]).1);
     assert!(
         status.contains("Switch this machine off, or add the node with `quorate config apply` on a member"),
         "{status}"

@@ -79,7 +79,7 @@ fn hooks_are_informed_of_joins_leaves_and_fences() {
     wait_event(&lab, 2, 0, "node-fenced my-vm3 3 of 1 2");
     let between = &events(&lab, 1)[fencing..fenced];
     assert!(between.iter().any(|line| line.starts_with("active ")), "the activation completes a fence: {between:?}");
-    assert!(!lab.quorate(1, &["status"]).1.contains("hook["));
+    assert!(!lab.quorate(1, &["status", "-v"]).1.contains("hook["));
 }
 
 /// A hook that notes the health.
@@ -142,7 +142,7 @@ fn a_test_alarm_does_not_fail_for_another_hook() {
     let broken = hook(Kinds::NONE.with(Kind::GateOpen), &["/bin/false"], 10_000);
     let lab = lab("hooks-test-other", 1, |dir| [vec![broken], pager(dir)].concat());
     let _agent = lab.start(1);
-    wait_until("the other hook has failed", || lab.quorate(1, &["status"]).1.contains("hook[1] has failed"));
+    wait_until("the other hook has failed", || lab.quorate(1, &["status", "-v"]).1.contains("hook[1] has failed"));
     assert_eq!(lab.quorate(1, &["test-alarm"]).0, Some(0));
 }
 
@@ -183,7 +183,7 @@ fn a_hanging_hook_is_killed_and_delays_no_other() {
     });
     let mut agent = lab.start(1);
     wait_event(&lab, 1, 0, "gate-open my-vm1 1 of 1");
-    assert_eq!(lab.quorate(1, &["status"]).0, Some(0));
+    assert_eq!(lab.quorate(1, &["status", "-v"]).0, Some(0));
     // The first hook receives the second event only after it was killed for the first one.
     let mut lines = Vec::new();
     let mut pids = Vec::new();
@@ -214,7 +214,7 @@ fn a_hanging_hook_is_killed_and_delays_no_other() {
          check");
     at("hook[5] (/bin/sh): quorate killed by signal 11 after ");
     at("hook[6]: ,/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin");
-    assert!(lab.quorate(1, &["status"]).1.contains("ALARM: hook[1] has failed"));
+    assert!(lab.quorate(1, &["status", "-v"]).1.contains("ALARM: hook[1] has failed"));
 }
 
 /// A logger that keeps the lines.

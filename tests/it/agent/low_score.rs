@@ -48,9 +48,9 @@ fn a_low_score_gives_up_the_quorum_disk_without_a_reset() {
     let address: SocketAddr = router.local_addr().unwrap();
     drop(router);
     wait_quorate(&lab, false);
-    let status = ask(&["status"]);
-    let low =
-        "Score: 0 of 2, 2 needed, too low: this node does not use the quorum disk's\n    votes; see `heuristics`\n";
+    let status = ask(&["status", "-v"]);
+    let low = "Score: 0 of 2, 2 needed, too low: this node does not use the quorum \
+        disk's\n    votes; see `cluster heuristics`\n";
     assert!(status.contains(low), "{status}");
     let heuristics = ask(&["heuristics"]);
     assert!(heuristics.contains(": connection refused\n"), "{heuristics}");

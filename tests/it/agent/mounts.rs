@@ -105,7 +105,7 @@ fn mounts_are_made_in_their_order_before_the_workload_starts() {
     gate.agent.wait_line("workload: ready");
     assert!(gate.wait_state("mounted")["took_ms"].is_u64());
 
-    let (code, status, _) = gate.ask(&["status"]);
+    let (code, status, _) = gate.ask(&["status", "-v"]);
     assert_eq!(code, Some(0), "{status}");
     assert!(status.contains("Mounts: /storage mounted ") && status.contains(" (disk, tmpfs)\n"), "{status}");
 

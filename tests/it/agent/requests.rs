@@ -150,7 +150,7 @@ fn confirm_off_ends_the_wait_for_a_late_register() {
         if status.contains("late-register") { Ok(()) } else { Err(lab.events(1)) }
     });
     let (code, _, reported) = confirm();
-    assert_eq!((code, reported.as_str()), (Some(0), "Accepted. `fences` shows when fencing is complete.\n"));
+    assert_eq!((code, reported.as_str()), (Some(0), "Accepted. `cluster fences` shows when fencing is complete.\n"));
     agents[0].wait_line("An operator requested `confirm-off my-vm2`.");
     agents[0].wait_line("an operator confirmed that");
     agents[0].wait_line("is active: ");
@@ -179,7 +179,7 @@ fn the_example_key_raises_an_alarm_and_can_only_be_replaced() {
     let mut next = lab.cluster.clone();
     let agents = lab.start_all();
     assert!(agents[0].log.contains("ALARM: this cluster accepts the public example key"), "{}", agents[0].log);
-    let status = || unwrapped(&lab.quorate(1, &["status"]).1);
+    let status = || unwrapped(&lab.quorate(1, &["status", "-v"]).1);
     assert!(status().contains("ALARM: this cluster's key is the public example key"), "{}", status());
     let mut apply = |key, previous_key| {
         next.version += 1;
@@ -212,14 +212,14 @@ fn an_announced_pause_has_to_reach_every_member() {
     kill_process(Pid::from_child(&agents[1].child), Signal::STOP).unwrap();
     let (code, _, why) = lab.quorate(1, &["expect-pause", "1m"]);
     assert!(code == Some(7) && unwrapped(&why).contains("my-vm2 (node 2) has not answered"), "{code:?} {why}");
-    let (_, status, _) = lab.quorate(1, &["status"]);
+    let (_, status, _) = lab.quorate(1, &["status", "-v"]);
     assert!(status.contains("Silent: my-vm2 for "), "{status}");
 }
 
 #[test]
 fn status_tells_that_all_nodes_have_crashed_but_not_that_they_have_left() {
     let lab = Lab::new("all-crashed", 2, tolerate_stalls);
-    let status = |node| unwrapped(&lab.quorate(node, &["status"]).1);
+    let status = |node| unwrapped(&lab.quorate(node, &["status", "-v"]).1);
     let start_all = || {
         let agents = lab.start_all();
         for node in [1, 2] {

@@ -56,7 +56,7 @@ fn status_of_a_healthy_cluster() {
     show("active", &active(), &cluster);
     with(&active(), &cluster, |snapshot| {
         let mut text = String::new();
-        render(Topic::Status, Form::Text, snapshot, &mut text).unwrap();
+        render(Topic::Details, Form::Text, snapshot, &mut text).unwrap();
         for line in [
             "Nodes: 5 of 5 online",
             "Expected votes: 9",
@@ -214,7 +214,7 @@ fn every_fault_of_a_disk_is_shown() {
         flags.set(NodeFlags::QDISK_OK, qdisk.usable);
         status.qdisk = Some(qdisk);
         status.nodes[2].slot_ms_ago = None;
-        let shown = texts(&status, &cluster, &[Topic::Status, Topic::Qdisk]);
+        let shown = texts(&status, &cluster, &[Topic::Details, Topic::Qdisk]);
         let lines = shown.lines().skip_while(|line| !line.starts_with("Quorum disk: "));
         let lines = lines.take_while(|line| line.starts_with("Quorum disk: ") || line.starts_with("    "));
         let lines: Vec<&str> = lines.collect();
@@ -276,7 +276,7 @@ fn every_state_of_mounts_and_lockspaces_is_shown() {
         let mounts = [MountInfo { state, since_ms }; 2];
         scene::with_gate(&active(), &cluster, (&tracker, &Ring::new()), (&mounts, &[]), |snapshot| {
             let mut text = String::new();
-            render(Topic::Status, Form::Text, snapshot, &mut text).unwrap();
+            render(Topic::Details, Form::Text, snapshot, &mut text).unwrap();
             fits(&text);
             let lines = text.lines().skip_while(|line| !line.starts_with("Mounts: "));
             let lines: Vec<&str> = lines.take_while(|line| line.starts_with(['M', ' '])).collect();
@@ -336,7 +336,7 @@ fn every_state_of_mounts_and_lockspaces_is_shown() {
         }
         golden("dlm-tool.txt", &text);
         let mut objects = String::new();
-        for (topic, part) in [(Topic::Lockspaces, "lockspaces"), (Topic::Status, "mounts")] {
+        for (topic, part) in [(Topic::Lockspaces, "lockspaces"), (Topic::Details, "mounts")] {
             let mut json = String::new();
             render(topic, Form::Json, snapshot, &mut json).unwrap();
             let value: serde_json::Value = serde_json::from_str(&json).unwrap_or_else(|e| panic!("{e}: {json}"));
@@ -484,7 +484,7 @@ fn a_silent_node_that_uses_the_quorum_disk_is_not_offline() {
         (row.member, row.alive, row.seen_ms_ago) = (false, false, Some(9_000));
     }
     status.nodes[3].slot_ms_ago = Some(9_000);
-    let shown = texts(&status, &cluster, &[Topic::Status, Topic::Nodes]);
+    let shown = texts(&status, &cluster, &[Topic::Details, Topic::Nodes]);
     assert!(shown.contains("\nUnreachable: my-vm3, still writing to the quorum disk; check the network\n"), "{shown}");
     let state =
         |name: &str| shown.lines().find(|line| line.get(4..).is_some_and(|rest| rest.starts_with(name))).unwrap();
@@ -511,7 +511,7 @@ fn status_names_the_known_cause_of_a_silence() {
             let mismatches: Vec<_> = other_key.iter().map(|node| (node, quorate::ui::Mismatch::Key)).collect();
             let (agent, mut text) =
                 (AgentInfo { mismatches: &mismatches, leaving, now_ms, ..*snapshot.agent }, String::new());
-            render(Topic::Status, Form::Text, &Snapshot { agent: &agent, ..*snapshot }, &mut text).unwrap();
+            render(Topic::Details, Form::Text, &Snapshot { agent: &agent, ..*snapshot }, &mut text).unwrap();
             write!(all, "# {case}\n{}", text.split("\nCluster:").next().unwrap()).unwrap();
         });
     }
@@ -519,7 +519,7 @@ fn status_names_the_known_cause_of_a_silence() {
     golden("known-causes.txt", &all);
     status.waiting_for = Waiting::Clone;
     status.qdisk = status.qdisk.map(|qdisk| QdiskStatus { usable: false, good_ms_ago: None, ..qdisk });
-    let shown = unwrapped(&texts(&status, &cluster(), &[Topic::Status]));
+    let shown = unwrapped(&texts(&status, &cluster(), &[Topic::Details]));
     assert!(shown.contains("Quorum disk: not used while another machine runs as this node"), "{shown}");
 }
 
@@ -552,8 +552,8 @@ fn a_lost_slot_is_named_with_the_remedy() {
 fn the_alarm_for_a_node_that_is_kept_out_names_the_command() {
     let mut status = active();
     status.nodes[2].kept_out_ms = 30_000;
-    let shown = unwrapped(&texts(&status, &cluster(), &[Topic::Status]));
-    assert!(shown.contains("`quorate admit my-vm3`"), "{shown}");
+    let shown = unwrapped(&texts(&status, &cluster(), &[Topic::Details]));
+    assert!(shown.contains("`quorate node admit my-vm3`"), "{shown}");
 }
 
 #[test]
@@ -576,7 +576,7 @@ fn a_file_system_beyond_the_data_disks_is_an_alarm_that_names_its_device() {
         let snapshot = Snapshot { agent: &AgentInfo { lockspaces: &[lockspace], ..*snapshot.agent }, ..*snapshot };
         for (form, start) in [(Form::Text, "\nALARM: "), (Form::Json, "\"alarms\":[\"")] {
             let mut text = String::new();
-            render(Topic::Status, form, &snapshot, &mut text).unwrap();
+            render(Topic::Details, form, &snapshot, &mut text).unwrap();
             assert!(text.contains(&format!("{start}{alarm}")), "{text}");
         }
     });
@@ -588,7 +588,7 @@ fn status_names_selinux_if_the_agent_is_in_the_domain_of_the_kernel() {
         for in_kernel_domain in [false, true] {
             let snapshot = Snapshot { agent: &AgentInfo { in_kernel_domain, ..*snapshot.agent }, ..*snapshot };
             let mut text = String::new();
-            render(Topic::Status, Form::Text, &snapshot, &mut text).unwrap();
+            render(Topic::Details, Form::Text, &snapshot, &mut text).unwrap();
             assert_eq!(text.contains("ALARM: SELinux"), in_kernel_domain, "{text}");
         }
     });
@@ -600,7 +600,7 @@ fn status_warns_of_a_missing_watchdog() {
         for has_watchdog in [false, true] {
             let agent = &AgentInfo { has_watchdog, emulated: false, ..*snapshot.agent };
             let mut text = String::new();
-            render(Topic::Status, Form::Text, &Snapshot { agent, ..*snapshot }, &mut text).unwrap();
+            render(Topic::Details, Form::Text, &Snapshot { agent, ..*snapshot }, &mut text).unwrap();
             assert_eq!(text.contains("no watchdog"), !has_watchdog, "{text}");
         }
     });

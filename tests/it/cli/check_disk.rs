@@ -1,4 +1,4 @@
-//! `quorate check-disk` on emulated disks. A script stands in for ssh, and can falsify or interrupt the dialogue.
+//! `quorate disk test` on emulated disks. A script stands in for ssh, and can falsify or interrupt the dialogue.
 
 use std::fs;
 use std::os::unix::fs::{FileExt, symlink};

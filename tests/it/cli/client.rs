@@ -246,7 +246,7 @@ fn invalid_command_lines_exit_with_usage() {
     assert_eq!(quorate(&["reboot"]).0, Some(2));
     assert_eq!(quorate(&[]).0, Some(2));
     assert_eq!(quorate(&["agent", "--node", "65"]).0, Some(2));
-    let (code, out, _) = quorate(&["--help"]);
+    let (code, out, _) = quorate(&["help", "--all"]);
     assert_eq!(code, Some(0));
     assert!(out.contains("Exit codes") && out.contains("\n  config ") && !out.contains("read-area"), "{out}");
 }
@@ -257,8 +257,8 @@ fn every_command_knows_the_usual_options_for_help_and_version() {
     for args in [&["version"][..], &["-V"], &["--version"], &["status", "-V"], &["config", "check", "--version"]] {
         assert_eq!(quorate(args), (Some(0), version.clone(), String::new()), "{args:?}");
     }
-    for command in [&[][..], &["status"], &["qdisk", "format"], &["config"], &["clustat"], &["cman_tool"], &["mkqdisk"]]
-    {
+    assert_eq!(quorate(&["-h"]), quorate(&["--help"]));
+    for command in [&["status"][..], &["qdisk", "format"], &["config"], &["clustat"], &["cman_tool"], &["mkqdisk"]] {
         let (short, long) = (quorate(&[command, &["-h"]].concat()), quorate(&[command, &["--help"]].concat()));
         assert_eq!(short, long, "{command:?}");
         assert!(short.0 == Some(0) && short.1.to_lowercase().starts_with("usage:"), "{command:?}: {short:?}");
@@ -557,7 +557,7 @@ fn a_node_whose_agent_vanished_has_not_left() {
     server.join().unwrap();
     assert_eq!((code, out.as_str()), (Some(3), ""), "{err}");
     assert!(
-        unwrapped(&err).contains("it exited before confirming that this node left; see `fences` on another node"),
+        unwrapped(&err).contains("it exited before confirming that this node left; see `cluster fences` on another"),
         "{err}"
     );
     let answers: [&'static [u8]; 3] = [b"quorate 2 0\nThis node is about to leave.\n", WAITING, LEFT];
@@ -580,8 +580,9 @@ fn an_unknown_member_is_ignored_and_an_unknown_state_is_no_success() {
 
 #[test]
 fn help_has_a_line_for_each_command() {
-    let (_, help, _) = quorate(&["--help"]);
-    crate::support::text::golden("help.txt", &help);
+    let (short, help) = (quorate(&["--help"]).1, quorate(&["help", "--all"]).1);
+    assert!(short.lines().count() < 24);
+    crate::support::text::golden("help.txt", &format!("{short}\n{help}"));
     for command in <quorate::cli::command::Command as argh::SubCommands>::COMMANDS {
         let is_listed = help.contains(&format!("\n  {} ", command.name));
         assert_eq!(is_listed, !quorate::cli::INTERNAL.contains(&command.name), "{}", command.name);

@@ -13,14 +13,15 @@ use quorate::config::{Address, Hook};
 use quorate::disk::NodeFlags;
 use quorate::health::Onsets;
 use quorate::ui::health::{Verdict, facts};
+use quorate::ui::render::render;
 use quorate::ui::snapshot::Leaving;
-use quorate::ui::{AgentInfo, Snapshot, answer};
+use quorate::ui::{AgentInfo, Form, Snapshot, Topic, answer, remedies};
 
 use super::service_texts::{CRASHED, Edit, MISSING, REFUSED, TOO_SMALL, UNANSWERED, World};
 use crate::support::lab::{Lab, tolerate_stalls};
 use crate::support::process::{wait_for, wait_until};
 use crate::support::scene::{active, add_foreign_key, cluster, node, set, with};
-use crate::support::text::unwrapped;
+use crate::support::text::{fits, golden, unwrapped};
 
 /// Looks at the world at this time. Returns the verdict.
 fn look(world: &World, onsets: &mut Onsets, now_ms: u64) -> String {
@@ -50,13 +51,14 @@ fn blocked(world: &mut World) -> &mut World {
 
 /// A state, the seconds for which it is pending, and the verdict after that.
 const STATES: &[(Edit, u64, &str)] = &[
-    (|w| w.and(|w| w.status.disks[0].usable = false), 5, "critical: data disk /dev/sda does not work"),
+    (|w| w.and(|w| w.status.disks[0].usable = false), 5, "critical: data disk data1 does not work"),
     (|w| w.and(|w| w.status.gate_open = None), 120, "critical: this node has not joined the cluster"),
     (|w| w.and(|w| w.status.quorate = false), 0, "critical: there is no quorum"),
     (
         |w| w.and(|w| w.status.impediment = Some(Impediment::Silent(quorate::base::NodeSet(1)))),
         30,
-        "critical: service web is not running (silent) and waits for my-vm1 (`quorate fence my-vm1` ends the wait)",
+        "critical: service web is not running (silent) and waits for my-vm1 \
+         (`quorate node fence my-vm1` ends the wait)",
     ),
     (|w| w.and(|w| w.report(1).awaits_check = true), 600, "critical: service web is not running (starting)"),
     (|w| w.and(|w| w.status.stage = Stage::Committed), 15, "critical: the new view is not active"),
@@ -73,14 +75,15 @@ const STATES: &[(Edit, u64, &str)] = &[
     (
         |w| blocked(w).and(|w| w.status.is_witness = true),
         5,
-        "critical: stalled storage on my-vm5 blocks the file systems (`quorate fence my-vm5` ends the wait)",
+        "critical: stalled storage on my-vm5 blocks the file systems (`quorate node fence my-vm5` ends the wait)",
     ),
     (
         blocked,
         5,
-        "critical: stalled storage on my-vm5 blocks the file systems (check the storage before `quorate fence my-vm5`)",
+        "critical: stalled storage on my-vm5 blocks the file systems \
+         (check the storage before `quorate node fence my-vm5`)",
     ),
-    (|w| blocked(w).and(|w| w.status.disks[0].usable = false), 5, "critical: data disk /dev/sda does not work"),
+    (|w| blocked(w).and(|w| w.status.disks[0].usable = false), 5, "critical: data disk data1 does not work"),
     (
         |w| w.and(|w| add_foreign_key(&mut w.status)).and(|w| w.status.disks[0].foreign_key_blocks = true),
         5,
@@ -122,6 +125,33 @@ fn a_reason_counts_when_it_has_outlasted_its_grace_time() {
         let seconds = (0..700).find(|s| look(&world, &mut onsets, 1000 * s) != pending);
         assert_eq!((seconds, look(&world, &mut onsets, 700_000)), (Some(*grace_s), (*want).to_owned()));
     }
+}
+
+/// `status` after the world has been in its state for long.
+fn screen(world: &World) -> String {
+    let mut onsets = Onsets::NONE;
+    look(world, &mut onsets, 0);
+    look(world, &mut onsets, 700_000);
+    world.with_snapshot(|snapshot| {
+        let (agent, mut text) = (AgentInfo { lasting: onsets.lasting(), ..*snapshot.agent }, String::new());
+        render(Topic::Status, Form::Text, &Snapshot { agent: &agent, ..*snapshot }, &mut text).unwrap();
+        text
+    })
+}
+
+#[test]
+fn status_of_five_nodes_fits_on_one_screen_and_names_each_reason() {
+    let (mut screens, mut worst) = (screen(&World::new()), World::new());
+    for (edit, ..) in STATES {
+        let text = screen(edit(&mut World::new()));
+        let id = text.split('[').nth(1).and_then(|rest| rest.split(']').next()).unwrap_or_default();
+        assert!(remedies::find(id).is_ok(), "{text}");
+        screens += &format!("=====\n{text}");
+        let all_so_far = screen(edit(&mut worst));
+        assert!(text.lines().count() <= 24 && all_so_far.lines().count() <= 24, "{text}{all_so_far}");
+        fits(&all_so_far);
+    }
+    golden("overview.txt", &format!("{screens}=====\n{}", screen(&worst)));
 }
 
 #[test]

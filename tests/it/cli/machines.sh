@@ -4,6 +4,7 @@
 set -e
 mount -t tmpfs none /run
 [ ! -d /boot ] || mount -t tmpfs none /boot
+[ ! -d /var/lib/quorate ] || mount -t tmpfs none /var/lib/quorate
 mkdir bin /run/quorate /run/dev /run/lib /run/lib/quorate
 truncate -s 160M sdb
 truncate -s 4M sdc
@@ -20,7 +21,9 @@ done
 
 ln -s "$1" bin/quorate
 # lsblk refuses files.
-for program in lsblk systemctl systemd-detect-virt udevadm modprobe nft; do ln -s /bin/true bin/$program; done
+for program in lsblk systemctl systemd-detect-virt udevadm modprobe nft update-initramfs multipathd; do
+	ln -s /bin/true bin/$program
+done
 printf '#!/bin/sh\n! grep -s . /etc/quorate/full\n' >/run/lib/quorate/refresh-initramfs
 chmod +x /run/lib/quorate/refresh-initramfs
 mount -t overlay none -o lowerdir=/run/lib:/usr/lib /usr/lib
@@ -54,6 +57,8 @@ exec nsenter -t $PPID -m ip netns exec "\$1" unshare -u sh -ec '
 	mount --bind "$PWD/block" /sys/block
 	mount --bind "$PWD/\$0-card" /sys/class/net/eth0
 	[ ! -d /sys/class/watchdog ] || mount -t tmpfs none /sys/class/watchdog
+	mount -t tmpfs none /sys/class/scsi_host 2>/dev/null || true
+	mount -t tmpfs none /sys/class/nvme 2>/dev/null || true
 	mount --bind /run/dev /dev
 	mount --bind "$PWD/\$0-run" /run/quorate
 	mount --bind "$PWD/\$0" /etc

@@ -5,6 +5,7 @@ mod check_disk;
 mod client;
 mod fstab;
 mod health;
+mod manage;
 mod plocks;
 mod pr_commands;
 mod qdisk_commands;

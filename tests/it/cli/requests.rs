@@ -46,7 +46,7 @@ fn the_gate_counts_as_closed_without_its_boot_marker() {
             assert!(reply.state == State::Waiting && reply.text.contains("/run/quorate"), "{reply:?}");
         }
         let mut status = String::new();
-        render(Topic::Status, Form::Text, snapshot, &mut status).unwrap();
+        render(Topic::Details, Form::Text, snapshot, &mut status).unwrap();
         assert!(status.starts_with("Health: critical") && status.contains("Storage: must not"), "{status}");
     });
 }

@@ -129,7 +129,7 @@ fn an_operator_uses_every_command() {
 fn own_commands(operator: &Operator) {
     operator.types("service move web my-vm2 -y", 0, "Service web is running on my-vm2.").finds_it_on(&[2]);
     operator.waits_for_hook("service-started web my-vm2");
-    operator.types("status", 0, "Services: 1 of 1 running, 0 on this node");
+    operator.types("status -v", 0, "Services: 1 of 1 running, 0 on this node");
     operator.types("service stop web", 2, "use --yes");
     operator.types("service stpo web", 2, "did you mean `service stop`?").finds_it_on(&[2]);
     let starts = operator.reads("starts");

@@ -253,7 +253,7 @@ fn every_situation_is_explained() {
     let mut text = String::new();
     for (title, edit, lines) in cases {
         let mut world = World::new();
-        let status = edit(&mut world).ask("status").1;
+        let status = edit(&mut world).ask("status -v").1;
         writeln!(text, "== {title}\n{}", status.lines().find(|line| line.starts_with("Services:")).unwrap()).unwrap();
         text.extend(status.split_inclusive('\n').nth(1).filter(|line| line.starts_with("Services NOT")));
         for line in ["services"].iter().chain(*lines) {
@@ -506,11 +506,11 @@ fn a_change_that_would_leave_a_running_service_down_is_named() {
         (moves, |w| w.is(1, State::Stopped).unable(2, MISSING), ""),
         (new_daemon, outdated, "a service of an earlier configuration has not stopped on my-vm2"),
         (moves_with_new_mount, |w| w.unable(2, REFUSED), ""),
-        (moves_with_new_mount, |w| w.unable(2, MISSING), "my-vm2 cannot run it; see `services`"),
+        (moves_with_new_mount, |w| w.unable(2, MISSING), "my-vm2 cannot run it; see `service list`"),
         (new_daemon, stray, "my-vm2 has a stray copy of it"),
         (moves, |w| w.and(|w| w.view().members.remove(node(2))), "my-vm2 is not a member"),
         (moves, |w| w.agreed(Verb::Drain, Some(2)), "my-vm2 is drained"),
-        (moves, |w| w.unable(2, MISSING), "my-vm2 cannot run it; see `services`"),
+        (moves, |w| w.unable(2, MISSING), "my-vm2 cannot run it; see `service list`"),
         (
             moves,
             |w| w.and(|w| w.report(1).tainted = true),

@@ -16,10 +16,10 @@ use crate::support::process::{Agent, wait_until};
 
 const SETUP: &str = "setup n1 n2 n3 --service web:/srv/web --no-lvm --start later";
 
-struct Machines(TestDir);
+pub(super) struct Machines(pub TestDir);
 
 impl Machines {
-    fn new(test: &str) -> Option<Machines> {
+    pub(super) fn new(test: &str) -> Option<Machines> {
         inside("true").then(|| {
             let dir = TestDir::new(test);
             let arguments = ["-c", include_str!("machines.sh"), "sh", env!("CARGO_BIN_EXE_quorate")];
@@ -28,7 +28,7 @@ impl Machines {
         })
     }
 
-    fn run(&self, host: &str, command: &str) -> String {
+    pub(super) fn run(&self, host: &str, command: &str) -> String {
         let mut ssh = Command::new(self.0.0.join("bin/ssh"));
         let output = ssh.args([host, command]).stderr(Stdio::inherit()).output().unwrap();
         let text = String::from_utf8(output.stdout).unwrap();
@@ -37,7 +37,7 @@ impl Machines {
     }
 
     /// Runs quorate on n1, and checks its exit code and that each text is part of a line. Returns all lines.
-    fn expect(&self, arguments: &str, code: u8, texts: &[&str]) -> String {
+    pub(super) fn expect(&self, arguments: &str, code: u8, texts: &[&str]) -> String {
         let output = self.run("n1", &format!("quorate {arguments} --json; [ $? = {code} ]"));
         let lines: Vec<Value> = output.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
         assert_eq!(lines.last().unwrap()["ok"], code == 0, "{output}");
@@ -46,13 +46,13 @@ impl Machines {
     }
 
     /// Copies /etc/template to its place and runs setup, as a playbook does.
-    fn play(&self, code: u8, texts: &[&str]) -> String {
+    pub(super) fn play(&self, code: u8, texts: &[&str]) -> String {
         self.run("n1", "cp -p /etc/template /etc/quorate/cluster.toml");
         self.expect("setup --start later --yes", code, texts)
     }
 
     /// Puts a shell script in the place of a program, on all machines.
-    fn stand_in(&self, program: &str, script: &str) {
+    pub(super) fn stand_in(&self, program: &str, script: &str) {
         let path = self.0.0.join("bin").join(program);
         // It may be a link to the real program.
         let _ = fs::remove_file(&path);
@@ -60,21 +60,21 @@ impl Machines {
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
     }
 
-    fn file(&self, host: &str) -> Option<String> {
+    pub(super) fn file(&self, host: &str) -> Option<String> {
         fs::read_to_string(self.0.0.join(host).join("quorate/cluster.toml")).ok()
     }
 }
 
 /// Two machines that setup has made a cluster, with emulated agents.
-struct Running {
+pub(super) struct Running {
     // The agents end before their files are removed.
     _agents: Vec<Agent>,
-    machines: Machines,
+    pub machines: Machines,
 }
 
 impl Running {
     /// `more` is appended to the file that setup proposes. The result is also in /etc/template.
-    fn new(test: &str, more: &str) -> Option<Running> {
+    pub(super) fn new(test: &str, more: &str) -> Option<Running> {
         let machines = Machines::new(test)?;
         machines.expect("config new n2 --no-file-system --yes -o /etc/template", 0, &[]);
         let timing = "[timing]\nmax_pause_ms = 7000\njoin_wait_ms = 12000";
@@ -114,10 +114,10 @@ fn rolling_and_report_take_the_nodes_from_the_agent() {
     let Some(Running { machines, .. }) = &Running::new("the_nodes_from_the_agent", "") else { return };
     machines.run("n1", "cd /etc/quorate; sed s/n2/n3/ cluster.toml | quorate config compile /dev/stdin -o config");
     machines.run("n1", "quorate report -o r.tgz && tar tf r.tgz | grep /n2/");
-    let plan = || machines.run("n1", "quorate rolling restart --dry-run 2>&1; :");
+    let plan = || crate::support::text::unwrapped(&machines.run("n1", "quorate cluster restart --dry-run 2>&1; :"));
     wait_until("rolling refuses", || plan().contains("n1 would not start with the active"));
     machines.run("n1", "cd /etc/quorate; quorate config compile cluster.toml -o config");
-    wait_until("rolling has a plan", || plan().starts_with("Restarts the agent on n2, n1,"));
+    wait_until("rolling has a plan", || plan().contains("Restarts the agent on n2, n1,"));
 }
 
 #[test]
@@ -129,10 +129,10 @@ fn setup_names_the_restart_that_a_new_hook_needs() {
     );
     machines.run("n1", r#"sed -i /^version/d /etc/template; echo '[[hook]]\nprogram = "/bin/true"' >>/etc/template"#);
     for _ in 0..2 {
-        machines.play(0, &["not in effect on n1, n2 until you run `quorate rolling restart`"]);
+        machines.play(0, &["not in effect on n1, n2 until you run `quorate cluster restart`"]);
     }
     machines.run("n2", "quorate check | grep 'OK - unless this lasts: .*new settings wait for a restart'");
-    machines.run("n1", "quorate rolling restart --yes --timeout 60");
+    machines.run("n1", "quorate cluster restart --yes --timeout 60");
     machines.play(0, &["Nothing is left to do"]);
     machines.run("n2", "quorate check | grep 'all nodes are'");
 }
@@ -147,7 +147,7 @@ fn rolling_names_outages_and_moves_services_before_its_command() {
         + &service("bound", r#"nodes = ["n1"]"#, 8003);
     let Some(Running { machines, .. }) = &Running::new("rolling_names_outages", &services) else { return };
     let restart = "quorate leave --yes --to-restart && touch /etc/start && quorate wait --active";
-    machines.stand_in("systemctl", restart);
+    machines.stand_in("systemctl", &format!("[ $1 != restart ] || {{ {restart}; }}"));
     let owners = |json: &str| {
         let services: Services = serde_json::from_str(json).unwrap();
         ["db", "web", "bound"].map(|name| services.named(name).unwrap().owner.clone().unwrap_or_default())
@@ -157,10 +157,27 @@ fn rolling_names_outages_and_moves_services_before_its_command() {
     wait_until("n1 has all services", || now() == ["n1", "n1", "n1"]);
 
     let before = "quorate services --json >/etc/seen";
-    let output = machines.run("n1", &format!("quorate rolling restart --yes --timeout 60 --before '{before}'"));
+    let output = machines.run("n1", &format!("quorate cluster restart --yes --timeout 60 --before '{before}'"));
     assert!(output.matches("STAYS DOWN").count() == 1 && output.contains("bound STAYS DOWN while n1"), "{output}");
     assert_eq!(owners(&machines.run("n1", "cat /etc/seen")), ["n2", "n2", "n1"]);
     assert_eq!(now(), ["n2", "n1", "n1"]);
+}
+
+#[test]
+fn the_playbook_of_the_guide_changes_nothing_in_its_second_run() {
+    let Some(machines) = Machines::new("the_playbook_of_the_guide") else { return };
+    let guide = fs::read_to_string("docs/guide/debian.md").unwrap();
+    let playbook = guide.split("```yaml").nth(1).unwrap().split("```").next().unwrap();
+    fs::write(machines.0.0.join("play.yml"), playbook).unwrap();
+    fs::write(machines.0.0.join("inventory"), "[cluster]\nn1 ansible_connection=local\nn2\nn3\n").unwrap();
+    machines.run("n1", "mkdir /dev/shm; echo root:x:0:0::/etc:/bin/sh >/etc/passwd");
+    let run = "HOME=/etc LC_ALL=C.UTF-8 ansible-playbook -i inventory play.yml --skip-tags install \
+               -e ansible_python_interpreter=/usr/bin/python3 -e 'options=\"--no-file-system --start later\"' 2>&1";
+    for changed in ["changed=1", "changed=0"] {
+        let output = machines.run("n1", run);
+        assert!(output.contains(changed), "{output}");
+    }
+    assert!(machines.file("n3").is_some());
 }
 
 #[test]
@@ -336,7 +353,7 @@ fn one_run_names_all_mistakes() {
     machines.run("n1", "echo x | dd of=/dev/sdb bs=1M seek=9 conv=notrunc status=none");
     let mistakes = [
         "Cannot log in to n4",
-        "n2 and n2 are the same machine",
+        "make sure that no machine is named twice",
         "\"n2 cannot reach UDP port 5405 of n3",
         "\"n3 cannot reach TCP port 21064 of n1",
         "/dev/sdb of n1 holds unknown",

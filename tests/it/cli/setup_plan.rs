@@ -174,7 +174,7 @@ fn files_and_commands_are_as_recorded() {
         (
             "running; off; fresh; fresh; formatted; edit id = 3 -> id = 6; 3 -mac; 3 +address 10.0.0.3/24 eth0 \
              52:54:00:00:00:99 static",
-            "n4",
+            "n4 --remount",
         ),
     ] {
         let world = World::new(changes);

@@ -1,4 +1,4 @@
-//! The first lines of `status`, times of day, and the phases of a fail-over.
+//! The first lines of `status -v`, times of day, and the phases of a fail-over.
 
 use quorate::base::service::State;
 use quorate::base::trace::Ring;
@@ -32,9 +32,9 @@ fn one_dead() -> Status {
 
 #[test]
 fn status_begins_with_four_lines_and_fits_a_screen() {
-    let text = with(&one_dead(), &cluster(), |snapshot| ask("status", snapshot).1);
+    let text = with(&one_dead(), &cluster(), |snapshot| ask("status -v", snapshot).1);
     let want = "Health: degraded: my-vm4 is offline\n\
-                Quorate: yes, 8 of 9 votes, 5 needed (3 more may fail)\n\
+                Quorate: yes, 8 of 9 votes, 5 needed; can survive 3 node failures\n\
                 Nodes: 4 of 5 online; offline: my-vm4 (fenced 15:29:20)\n\
                 Storage: may be used\n";
     // This leaves room for the prompt, mounts, services and warnings.
@@ -45,7 +45,7 @@ fn status_begins_with_four_lines_and_fits_a_screen() {
 fn a_full_table_of_keys_is_not_called_a_silent_disk() {
     let mut status = Status { waiting_for: Waiting::DataDisk { disk: 0 }, ..active() };
     (status.disks[0].usable, status.disks[0].error) = (false, Some(PrError::NO_ROOM_TO_REGISTER));
-    let text = with(&status, &cluster(), |snapshot| ask("status", snapshot).1);
+    let text = with(&status, &cluster(), |snapshot| ask("status -v", snapshot).1);
     assert!(text.contains("whose target has no room") && !text.contains("attached"), "{text}");
 }
 
@@ -54,7 +54,7 @@ fn a_node_that_has_just_left_is_not_joining() {
     for (incarnation, want) in [(6, "; offline: my-vm3 (left 15:29:40)\n"), (7, "; joining: my-vm3\n")] {
         let mut status = active();
         (status.nodes[2].member, status.nodes[2].incarnation.0) = (false, incarnation);
-        let text = with(&status, &cluster(), |snapshot| ask("status", snapshot).1);
+        let text = with(&status, &cluster(), |snapshot| ask("status -v", snapshot).1);
         assert!(text.contains(want), "{text}");
     }
 }
@@ -138,7 +138,7 @@ fn status_gate_wait_and_mount_agree() {
         (Status { stage: Stage::Fenced, self_fence: Some(SelfFence::Clone), ..active() }, "must not be used"),
     ] {
         with(&status, &cluster(), |snapshot| {
-            assert!(ask("status", snapshot).1.contains(&format!("\nStorage: {storage}")), "{storage}");
+            assert!(ask("status -v", snapshot).1.contains(&format!("\nStorage: {storage}")), "{storage}");
             assert_eq!(ask("gate", snapshot).0, storage == "may be used", "{storage}");
             for query in ["wait active", "may mount"] {
                 let is_done = crate::support::scene::reply::<()>(query, snapshot).state == quorate::api::State::Done;
@@ -158,7 +158,7 @@ fn times_have_a_zone_and_a_date_unless_they_are_today() {
     ] {
         with(&one_dead(), &cluster(), |snapshot| {
             let agent = AgentInfo { clock: WallClock { boot_unix_ms, offset_s }, ..*snapshot.agent };
-            let text = ask("status", &Snapshot { agent: &agent, ..*snapshot }).1;
+            let text = ask("status -v", &Snapshot { agent: &agent, ..*snapshot }).1;
             assert!(text.contains(&format!("(fenced {fenced})")) && text.contains(now), "{text}");
         });
     }

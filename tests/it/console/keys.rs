@@ -58,8 +58,8 @@ fn tab_completes_words_and_node_names() {
     in_session(|session| {
         session.step("statu, Tab", b"statu\t");
         session.step("j, Tab, Ctrl-U", b"j\t");
-        session.step("Ctrl-U, v, Tab", b"\x15v\t");
-        session.step("o, Tab", b"o\t");
+        session.step("Ctrl-U, ex, Tab", b"\x15ex\t");
+        session.step("p, Tab", b"p\t");
         session.step("Ctrl-U, watch and a blank, Tab", b"\x15watch \t");
         session.step("zz, Tab", b"zz\t");
         session.step("Ctrl-U, Tab", b"\x15\t");
@@ -69,7 +69,7 @@ fn tab_completes_words_and_node_names() {
         session.step("Ctrl-U, clustat -m and a blank, Tab, 2, Tab", b"\x15clustat -m \t2\t");
         session.step("Enter", b"\r");
         session.step("admit nobody, Tab", b"admit nobody\t");
-        session.step("Ctrl-U, fence, no blank, Tab: there is fences as well", b"\x15fence\t\t");
+        session.step("Ctrl-U, cluster v, Tab", b"\x15cluster v\t\t");
         session.golden("console-completion.txt");
     });
 }

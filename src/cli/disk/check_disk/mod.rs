@@ -1,4 +1,4 @@
-//! `quorate check-disk`: tries from two machines whether a disk can fence.
+//! `quorate disk test`: tries from two machines whether a disk can fence.
 //!
 //! This process never opens the disk. It starts an `initiator` on each machine and sends them the `trials`.
 
@@ -25,8 +25,8 @@ pub use report::Report;
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(
     subcommand,
-    name = "check-disk",
-    example = "quorate check-disk /dev/sdb --with root@web2",
+    name = "test",
+    example = "quorate disk test /dev/sdb --with root@web2",
     error_code(1, "the disk cannot fence, or is in use, or the check could not be completed"),
     error_code(6, "a machine does not have the disk, or could not clean up")
 )]

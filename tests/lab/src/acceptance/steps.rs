@@ -45,7 +45,7 @@ fn rhcs_terms(watch: &Watch<'_, impl Machines>, id: u8) -> Result<()> {
     ];
     // Repeated, because the kernel or the workload may write to the console in the middle of a line.
     wait::until(&format!("the lines {wanted:?} from node {id}"), ANSWER_WITHIN, || {
-        let status = watch.lab.command(id, "status", ANSWER_WITHIN)?;
+        let status = watch.lab.command(id, "status -v", ANSWER_WITHIN)?;
         let nodes = watch.lab.command(id, "nodes", ANSWER_WITHIN)?;
         let online = nodes.lines().filter(|line| line.contains(" Online")).count();
         let qdisk = nodes.lines().any(|line| line.contains("Online, Quorum Disk"));

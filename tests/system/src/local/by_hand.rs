@@ -1,4 +1,4 @@
-//! Operator requests on real agents: `quorate fence` and `quorate leave`.
+//! Operator requests on real agents: `quorate node fence` and `quorate leave`.
 
 use std::io::{Read, Write};
 use std::path::Path;

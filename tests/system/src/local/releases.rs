@@ -52,7 +52,7 @@ fn meet(cluster: &mut Cluster) -> Result<()> {
     let status = cluster.wait_for("the old agent to be refused by name", |cluster| {
         cluster.agent(OLD).check_on()?;
         ensure!(cluster.is_active(&NEW)?.is_some_and(|now| now.id == view.id), "the view or the keys have changed");
-        let status = cluster.agent(NEW[0]).socket.command("status")?.map(|(_, text)| text);
+        let status = cluster.agent(NEW[0]).socket.command("status -v")?.map(|(_, text)| text);
         Ok(status.filter(|text| text.contains(&named) && Instant::now() >= end))
     })?;
     println!("{status}");

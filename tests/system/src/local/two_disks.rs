@@ -14,7 +14,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const ALL: [u8; 3] = [1, 2, 3];
 const CANNOT_FENCE: &str = "Could not prove its victims fenced in time";
 
-/// The output of `quorate keys --json`.
+/// The output of `quorate disk list --json`.
 #[derive(Deserialize)]
 struct Keys {
     disks: Vec<Disk>,
@@ -118,8 +118,7 @@ fn a_victim_is_fenced_on_both_disks_in_order_before_the_activation() {
         cluster.agent(roles.victim).kill()?;
         cluster.wait_active(&roles.survivors())?;
         let printed = cluster.agent(roles.coordinator).log_text().split_off(mark);
-        let steps =
-            ["from data disk data1/disk", "from data disk data2/disk", "Verified keys and reservation", " is active: "];
+        let steps = ["from data disk data1", "from data disk data2", "Verified keys and reservation", " is active: "];
         let at = steps.map(|step| printed.find(step).unwrap_or_else(|| panic!("{step:?} is not in {printed}")));
         assert!(at.is_sorted(), "{printed}");
         roles.live_on(cluster)

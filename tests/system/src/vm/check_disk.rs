@@ -1,4 +1,4 @@
-//! `quorate check-disk` on a real target. One guest with two I_T nexuses plays both machines.
+//! `quorate disk test` on a real target. One guest with two I_T nexuses plays both machines.
 
 use std::time::Duration;
 

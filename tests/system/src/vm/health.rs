@@ -101,7 +101,7 @@ fn told(story: &mut Story, watch: &Watch<'_>, marks: &Marks, health: &str, kind:
         let mut lines = printed.lines().filter_map(|line| Some(line.split_once("told ")?.1.trim().to_owned()));
         Ok(lines.find(|line| line.starts_with(&format!("{health} check={code} gauge={code} ")) && line.contains(kind)))
     })?;
-    story.saw(watch.answer(1, "status")?.lines().next().unwrap_or_default());
+    story.saw(watch.answer(1, "status -v")?.lines().next().unwrap_or_default());
     story.figure(line);
     Ok(())
 }
@@ -165,7 +165,7 @@ fn same_story(story: &Story, watch: &Watch<'_>, beginning: &str, cause: &str) ->
     let mut lines = Vec::new();
     let agreed = wait::until("all nodes to tell the same", ANSWER_WITHIN, || {
         lines.clear();
-        for (id, command) in NODES.into_iter().flat_map(|id| [(id, "status"), (id, "fences")]) {
+        for (id, command) in NODES.into_iter().flat_map(|id| [(id, "status -v"), (id, "fences")]) {
             let answer = watch.answer(id, command)?;
             lines.push(
                 answer.lines().find(|line| line.starts_with(&format!("Last failure: {beginning}"))).map(String::from),

@@ -25,7 +25,7 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     story.step("a quorum disk that is formatted late", |story| unformatted(run, story, &config))?;
     story.step("a missing data disk", |story| {
         let config = config.clone().with_data_device("lun:7");
-        reported(run, story, config, "The gate is closed; waiting for data disk lun:7, which does not answer")
+        reported(run, story, config, "The gate is closed; waiting for data disk data1, which does not answer")
     })?;
     story.step("a damaged configuration", |story| {
         reported(
@@ -56,7 +56,7 @@ pub fn refused(run: &Run, story: &mut Story, config: &Config) -> Result<()> {
     let mut lab = Lab::start(&LabOptions { nodes: 1, ..run.options(1, Some(config.clone())) })?;
     lab.run(|lab| {
         let watch = Watch::new(lab, config.cluster()?);
-        let expected = format!("{CLOSED} data disk {}, refused", watch.cluster.data[0].device);
+        let expected = format!("{CLOSED} data disk data1, refused");
         story.saw(watch.wait_for_line(1, &expected, &Default::default(), BOOT_WITHIN)?);
         ensure!(watch.keys()?.is_empty(), "there are keys on a refused disk");
         ensure!(watch.status(1)?.gate_open.is_none(), "the gate is open");

@@ -25,8 +25,8 @@ const REFUSED: &str = "the LUN's reservation refuses this node";
 const USED: &str = "Using the quorum disk.";
 /// The status of a node while its LUN hangs.
 const HUNG: [(&str, &str); 2] = [
-    ("status", "Quorum disk: NOT usable: it does not answer"),
-    ("status", "Waiting for: data disk lun:0-part2, which does not answer"),
+    ("status -v", "Quorum disk: NOT usable: it does not answer"),
+    ("status -v", "Waiting for: data disk data1, which does not answer"),
 ];
 /// The timeout for two nodes that boot, wait for a possible quorate node, and register before they are in a view.
 const BEGUN_WITHIN: Duration = Duration::from_secs(120);
@@ -175,8 +175,10 @@ fn closed(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
 
 fn detached(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let node = coordinator(watch)?.1[0];
-    let expected =
-        [("status", "Quorum disk: NOT usable: the device is missing"), ("keys", "Last error: the device is missing")];
+    let expected = [
+        ("status -v", "Quorum disk: NOT usable: the device is missing"),
+        ("keys", "Last error: the device is missing"),
+    ];
     let fault = || {
         watch.lab.unplug_disk(node, Which::Data)?;
         Ok(format!("detached the LUN from node {node}"))

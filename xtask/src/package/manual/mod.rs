@@ -163,9 +163,9 @@ fn command_page(commands: &Commands) -> Result<String> {
     page.section("CONSOLE");
     page.paragraph(
         "`quorate console` and each serial console of a node provide a built-in shell with the commands under \
-         \"Status\" and \"Services\", `fence`, `confirm-off`, `leave`, `reboot`, `poweroff`, `config show`, `config \
-         status`, `clustat`, `clusvcadm` and `cman_tool`. Line editing works as in bash. Tab completes keywords and \
-         names; `help` lists everything.",
+         `service` and `recover`, those that show something, `node fence`, `node leave`, `reboot`, `poweroff`, \
+         `clustat`, `clusvcadm` and `cman_tool`. Line editing works as in bash. Tab completes keywords and names; \
+         `help` lists everything.",
     );
     markdown::write(&mut page, markdown::section(&documented, "## Consoles")?)?;
     closing(&mut page);
@@ -466,9 +466,9 @@ mod tests {
             (&["st"][..], begin("st")),
             (&["ev"], "events".into()),
             (&["status", "--j"], "--json".into()),
-            (&["fence", ""], "n1 n2".into()),
-            (&["fence", "n2", ""], "".into()),
-            (&["fence", "--"], "--help --yes --dry-run --timeout --socket".into()),
+            (&["node", "fence", ""], "n1 n2".into()),
+            (&["node", "fence", "n2", ""], "".into()),
+            (&["node", "fence", "--"], "--help --yes --dry-run --timeout --socket".into()),
             (&["service", "m"], "move".into()),
             (&["service", "move", ""], "web".into()),
             (&["service", "move", "web", ""], "n1 n2".into()),

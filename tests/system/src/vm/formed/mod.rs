@@ -64,9 +64,9 @@ pub const THIN_POOL: [Trial; 2] = [
     ),
 ];
 
-const PACKAGES: &str = "open-iscsi multipath-tools lvm2 lvm2-lockd e2fsprogs xfsprogs sg3-utils less nano \
+pub(super) const PACKAGES: &str = "open-iscsi multipath-tools lvm2 lvm2-lockd e2fsprogs xfsprogs sg3-utils less nano \
     firewalld ocfs2-tools";
-const DISK_BYTES: u64 = 400 << 20;
+pub(super) const DISK_BYTES: u64 = 400 << 20;
 /// Below the ports that the kernel hands out.
 const FIRST_PORT: u16 = 23260;
 

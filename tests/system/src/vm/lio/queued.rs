@@ -248,7 +248,7 @@ fn bring_back(story: &Story, watch: &Watch<'_>, victim: u8) -> Result<()> {
     // After a few rounds the coordinator keeps the victim out for minutes.
     let admit = || -> Result<bool> {
         let coordinator = watch.coordinator(other)?;
-        if watch.answer(coordinator, "status")?.contains(KEPT_OUT) {
+        if watch.answer(coordinator, "status -v")?.contains(KEPT_OUT) {
             watch.answer(coordinator, &format!("admit {victim}\nyes"))?;
         }
         Ok(watch.status(coordinator)?.nodes == u32::from(NODES))

@@ -180,7 +180,7 @@ fn key_goes(story: &Story, watch: &Watch<'_>, victim: u8) -> Result<()> {
     story.saw(format_args!("the key of node {victim} is gone again"));
     let (asked, name) = (watch.coordinator(watch.but(&[victim])[0])?, watch.names(&[victim]));
     let alarm = wait::until(&format!("an alarm about {name} in the status of node {asked}"), ANSWER_WITHIN, || {
-        let status = watch.answer(asked, "status")?;
+        let status = watch.answer(asked, "status -v")?;
         Ok(status.lines().find(|line| line.contains("ALARM") && line.contains(&name)).map(str::to_owned))
     })?;
     story.saw(format_args!("node {asked}, `status`: {alarm}"));

@@ -50,8 +50,8 @@ upgrade() {
 	next=${now%?}$(((${now##*.} + 1) % 10))
 	# It begins only in a healthy cluster, so the failures of earlier rounds are acknowledged first.
 	quorate service start db --yes
-	timeout 120 sh -c 'until quorate rolling restart --dry-run; do sleep 3; done'
-	quorate rolling restart --before "chore install $first $next" --yes --timeout 300
+	timeout 120 sh -c 'until quorate cluster restart --dry-run; do sleep 3; done'
+	quorate cluster restart --before "chore install $first $next" --yes --timeout 300
 }
 
 install() {

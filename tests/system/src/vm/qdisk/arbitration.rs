@@ -107,8 +107,8 @@ fn nobody(story: &mut Story, watch: &Watch<'_>, count: usize) -> Result<()> {
     watch.lab.set_path(&ids, Which::Qdisk, Path::Hang)?;
     story.did("made the quorum disk hang for all nodes");
     for &node in &ids {
-        let line = watch.answers(node, "status", "Quorum disk: NOT usable", LOGGED_WITHIN)?;
-        watch.answers(node, "status", &format!("Total votes: {}", ids.len()), LOGGED_WITHIN)?;
+        let line = watch.answers(node, "status -v", "Quorum disk: NOT usable", LOGGED_WITHIN)?;
+        watch.answers(node, "status -v", &format!("Total votes: {}", ids.len()), LOGGED_WITHIN)?;
         if node == ids[0] {
             story.saw(format_args!("every node, like node {node}: {line}"));
         }
@@ -123,7 +123,7 @@ fn nobody(story: &mut Story, watch: &Watch<'_>, count: usize) -> Result<()> {
                 Ok(blocked.then_some(()))
             })?;
         }
-        let text = watch.answer(side[0], "status")?;
+        let text = watch.answer(side[0], "status -v")?;
         let reported = |line: &&str| {
             ["Quorate", "Total", "Quorum", "Storage", "Waiting"].iter().any(|word| line.starts_with(word))
         };

@@ -50,10 +50,11 @@ fn path(story: &mut Story, watch: &Watch<'_>, path: Path) -> Result<()> {
     let ill = others[0];
     let sessions = watch.lab.sessions(ill, Which::Data)?;
     let expected = match path {
-        Path::Gone => [("status", "Waiting for: data disk lun:0"), ("keys", "the target no longer maps this LUN")],
-        _ => {
-            [("status", "Waiting for: data disk lun:0, which does not answer"), ("keys", "Hung: a command is overdue")]
-        }
+        Path::Gone => [("status -v", "Waiting for: data disk data1"), ("keys", "the target no longer maps this LUN")],
+        _ => [
+            ("status -v", "Waiting for: data disk data1, which does not answer"),
+            ("keys", "Hung: a command is overdue"),
+        ],
     };
     let seen = Seen { by: &[ill], expected: &expected, votes: Some(watch.votes(watch.ids().len())) };
     let fault = || {
@@ -145,7 +146,7 @@ fn renewed(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
 fn unplugged(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let (_, others) = coordinator(watch)?;
     let ill = others[0];
-    let expected = [("status", "Waiting for: data disk lun:0"), ("keys", "the device is missing")];
+    let expected = [("status -v", "Waiting for: data disk data1"), ("keys", "the device is missing")];
     let seen = Seen { by: &[ill], expected: &expected, votes: Some(watch.votes(watch.ids().len())) };
     let fault = || {
         watch.lab.unplug_disk(ill, Which::Data)?;
@@ -173,7 +174,8 @@ fn then_a_node_dies(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let sessions = watch.lab.sessions(first, Which::Data)?;
     watch.lab.set_path(&[first], Which::Data, Path::Hang)?;
     story.did(format_args!("made the data disk hang for node {first}, the coordinator"));
-    let line = watch.answers(first, "status", "Waiting for: data disk lun:0, which does not answer", LOGGED_WITHIN)?;
+    let line =
+        watch.answers(first, "status -v", "Waiting for: data disk data1, which does not answer", LOGGED_WITHIN)?;
     story.saw(format_args!("node {first}: {line}"));
     let dead = others[3];
     let left = watch.but(&[dead]);

@@ -63,7 +63,7 @@ fn path(story: &mut Story, watch: &Watch<'_>, ill: Ill, path: Path) -> Result<()
     };
     // Only the coordinator counts the disk, so another node's loss of it does not change the total.
     let votes = if ill.len() == ids.len() { ids.len() } else { watch.votes(ids.len()) as usize };
-    let seen = Seen { by: &ill, expected: &[("status", text)], votes: Some(votes as u32) };
+    let seen = Seen { by: &ill, expected: &[("status -v", text)], votes: Some(votes as u32) };
     let fault = || {
         watch.lab.set_path(&ill, Which::Qdisk, path)?;
         Ok(format!("made the quorum disk's path {path} for {ill:?}"))
@@ -98,7 +98,7 @@ fn then_a_node_dies(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let marks = watch.marks();
     watch.lab.set_path(&[first], Which::Qdisk, Path::Hang)?;
     story.did(format_args!("made the quorum disk hang for node {first}, the coordinator"));
-    let line = watch.answers(first, "status", "Quorum disk: NOT usable: it does not answer", LOGGED_WITHIN)?;
+    let line = watch.answers(first, "status -v", "Quorum disk: NOT usable: it does not answer", LOGGED_WITHIN)?;
     story.saw(format_args!("node {first}: {line}"));
     story.saw(watch.votes_table(others[0])?);
     let dead = others[3];
@@ -128,7 +128,7 @@ fn unplugged(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let ill = others[0];
     let seen = Seen {
         by: &[ill],
-        expected: &[("status", "Quorum disk: NOT usable: the device is missing")],
+        expected: &[("status -v", "Quorum disk: NOT usable: the device is missing")],
         votes: Some(watch.votes(watch.ids().len())),
     };
     let fault = || {
@@ -182,7 +182,7 @@ fn trial_of_contents(
 ) -> Result<()> {
     let ids = watch.ids();
     let text = format!("Quorum disk: NOT usable: {text}");
-    let seen = Seen { by: &ids, expected: &[("status", &text)], votes: Some(ids.len() as u32) };
+    let seen = Seen { by: &ids, expected: &[("status -v", &text)], votes: Some(ids.len() as u32) };
     let file = watch.lab.qdisk_file();
     let fault = || {
         file.write(&contents)?;

@@ -198,7 +198,7 @@ pub(super) fn lasts(
     let reported = since.elapsed();
     for &node in ids.iter().filter(|_| seen.votes.is_some()) {
         let votes = seen.votes.unwrap_or(0);
-        watch.answers(node, "status", &format!("Total votes: {votes}"), LOGGED_WITHIN)?;
+        watch.answers(node, "status -v", &format!("Total votes: {votes}"), LOGGED_WITHIN)?;
     }
     if let Some(votes) = seen.votes {
         story.saw(format_args!("every node counts {votes} votes"));

@@ -29,7 +29,7 @@ fn trap(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let ids = watch.ids();
     let seen = Seen {
         by: &ids,
-        expected: &[("status", LOW), ("heuristics", "no reply within")],
+        expected: &[("status -v", LOW), ("heuristics", "no reply within")],
         votes: Some(ids.len() as u32),
     };
     let fault = || {
@@ -57,7 +57,7 @@ fn low(story: &mut Story, watch: &Watch<'_>, of: &[u8]) -> Result<()> {
         wait::until(&format!("the score of node {id} to drop"), super::LOGGED_WITHIN, || {
             Ok((watch.status(id)?.score == 0).then_some(()))
         })?;
-        let line = watch.answers(id, "status", LOW, super::LOGGED_WITHIN)?;
+        let line = watch.answers(id, "status -v", LOW, super::LOGGED_WITHIN)?;
         story.saw(format_args!("node {id}: {line}"));
     }
     Ok(())

@@ -128,7 +128,10 @@ impl<'a> Admin<'a> {
             Some(format!("{answer}\n"))
         })?;
         // The status of a cluster without quorum is an answer, not a failure.
-        ensure!(status == 0 || (command, status) == ("quorate status", 1), "`{command}` failed with {status}");
+        ensure!(
+            status == 0 || (command.starts_with("quorate status") && status == 1),
+            "`{command}` failed with {status}"
+        );
         if output.contains("This machine reboots now") {
             self.expect_boot(id)?;
         }

@@ -118,7 +118,7 @@ fn other_key(story: &Story, admin: &mut Admin<'_>) -> Result<()> {
     }
     for id in [3, 1] {
         admin.until(id, "quorate events | grep 'a different cluster key'")?;
-        admin.type_line(story, id, "quorate status", &["a different cluster key".into()])?;
+        admin.type_line(story, id, "quorate status -v", &["a different cluster key".into()])?;
     }
     admin.expect_boot(3)?;
     admin.type_line(story, 1, "quorate setup --start reboot --yes", &["node3 has a different cluster key".into()])?;

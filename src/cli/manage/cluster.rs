@@ -1,0 +1,240 @@
+//! `quorate cluster stop`, `start` and `destroy`.
+
+use std::path::Path;
+
+use super::forget;
+use super::quiesce::{self, Quiesce, START_UNIT, remember, resume};
+use super::session::{Session, Stop};
+use crate::api::Exit;
+use crate::cli::config::INSTALLED;
+use crate::cli::remote::quote;
+use crate::cli::setup::report::UNCHANGED;
+use crate::cli::setup::survey::{fields, names};
+use crate::cli::setup::{Action, Plan, SOURCE, Survey};
+use crate::cli::term::prompt;
+use crate::config::Cluster;
+use crate::config::device::DiskName;
+
+/// The list of the units that a stop of the cluster has stopped. A boot starts all by itself.
+const PAUSED: &str = "/run/quorate/paused";
+const FACTS_TO_DESTROY: &str = concat!(include_str!("../setup/volumes.sh"), include_str!("users.sh"));
+
+planned! {
+    /// Stop all services, unmount the shared file systems, and stop the agents of all nodes. The machines keep running.
+    /// For one node, run `systemctl stop quorate` there.
+    #[argh(subcommand, name = "stop")]
+    StopCluster {}
+}
+
+planned! {
+    /// Start the agents, and wait for the shared file systems and the services.
+    #[argh(subcommand, name = "start")]
+    StartCluster {}
+}
+
+planned! {
+    /// End the cluster for good. The nodes forget it, and the reservations are cleared. No file system is erased.
+    #[argh(subcommand, name = "destroy", example = "quorate cluster destroy my-cluster")]
+    DestroyCluster {
+        /// the name of the cluster; without it the command asks for the name
+        #[argh(positional)]
+        name: Option<String>,
+    }
+}
+
+impl StopCluster {
+    /// Runs the command on the standard streams.
+    pub fn run(&self) -> Exit {
+        self.options().run("quorate cluster stop", || {
+            let mut session = Session::open(self.options(), &[], ("", quiesce::FACTS))?;
+            quiesce::refuse_frozen(&session.hosts.surveys, &|_| true, &mut session.plan);
+            stop(&session.hosts.surveys, &session.cluster, &mut session.plan);
+            session.carry_out()?;
+            Ok("The cluster is stopped. `quorate cluster start` starts it again. A reboot or `quorate setup` also \
+                starts the agent of a node."
+                .into())
+        })
+    }
+}
+
+/// Adds the steps that stop a cluster. An unmount needs quorum, so no node leaves before all have unmounted.
+pub(super) fn stop(machines: &[Survey], cluster: &Cluster, plan: &mut Plan) {
+    let services: Vec<_> = cluster.services.iter().collect();
+    let quiesce = Quiesce { directories: None, services: &services };
+    let has_mounts =
+        |machine: &Survey| machine.all("mounted").iter().any(|it| it.ends_with(" gfs2") || it.ends_with(" ocfs2"));
+    if let Some(names) =
+        names(machines, &|machine| machine.has("agent") && has_mounts(machine) && !machine.has("active"))
+    {
+        plan.refuse(format!(
+            "{names} cannot unmount before the cluster is active. `quorate status` says what it lacks."
+        ));
+    }
+    if !machines.iter().any(|machine| machine.has("agent")) {
+        return;
+    }
+    machines.iter().for_each(|machine| quiesce.refuse_users(machine, plan));
+    plan.downtime.push("All services stop, and all shared file systems are unmounted.".into());
+    plan.downtime.extend(quiesce.downtime(machines));
+    let mut on_agents = |text: &str, command: &dyn Fn(&Survey) -> String| {
+        plan.on_each(machines, text, Action::Finish, &|machine| machine.has("agent").then(|| command(machine)));
+    };
+    on_agents("Stop the services", &|machine| remember(PAUSED, &quiesce.units(machine)) + forget::STOP_SERVICES);
+    on_agents("Unmount the shared file systems", &|_| forget::UNMOUNT.into());
+    on_agents("Leave the cluster", &|_| format!("quorate leave --shutdown --yes\n{}", forget::STOP_AGENT));
+}
+
+impl StartCluster {
+    /// Runs the command on the standard streams.
+    pub fn run(&self) -> Exit {
+        self.options().run("quorate cluster start", || {
+            let mut session = Session::open(self.options(), &[], ("", quiesce::FACTS))?;
+            start(&session.hosts.surveys, &session.cluster, &mut session.plan);
+            session.carry_out()?;
+            Ok("The cluster runs. `quorate status` shows its state.".into())
+        })
+    }
+}
+
+pub(super) fn start(machines: &[Survey], cluster: &Cluster, plan: &mut Plan) {
+    if let Some(names) = names(machines, &|machine| machine.config.is_empty()) {
+        plan.refuse(format!("{names} has no configuration yet. Run `quorate setup`."));
+    }
+    // A second agent would reset such a machine.
+    if let Some(names) = names(machines, &|machine| !machine.has("agent") && machine.has("gate-was-open")) {
+        plan.refuse(format!("{names} can join only after a reboot. `quorate setup --start reboot` does that."));
+    }
+    let is_due = |machine: &Survey| {
+        !machine.has("active")
+            || !machine.has("started quorate-services.service")
+            || machine.has("paused")
+            || !missing_mounts(machine).is_empty()
+    };
+    let lacks_a_service = quiesce::services(machines).services.iter().any(|it| it.enabled && it.owner.is_none());
+    if !machines.iter().any(is_due) && !lacks_a_service {
+        return;
+    }
+    let mut on_due = |text: &str, command: &dyn Fn(&Survey) -> String| {
+        plan.on_each(machines, text, Action::Run, &|machine| is_due(machine).then(|| command(machine)));
+    };
+    // After a leave by hand, systemd takes the unit for active.
+    on_due("Start the agent", &|machine| {
+        format!("systemctl {} quorate.service", if machine.has("agent") { "start" } else { "restart" })
+    });
+    on_due("Wait for the cluster", &|_| "quorate wait --active --timeout 180".into());
+    on_due("Mount the shared file systems", &|machine| {
+        let mounts = missing_mounts(machine);
+        format!("systemctl start quorate-services.service{mounts}\n{}", resume(PAUSED, START_UNIT))
+    });
+    for service in cluster.services.iter() {
+        let command = format!("quorate wait --service {} --fail-early --timeout 300", quote(&service.name));
+        plan.on(0, &format!("Wait for service {}", service.name), Action::Run, command);
+    }
+}
+
+/// The directories that a start mounts, each after a blank. The mask of an unfinished check stays.
+fn missing_mounts(machine: &Survey) -> String {
+    let mut words = String::new();
+    for line in machine.shared_lines().iter().filter(|line| line.is_automatic()) {
+        let field = line.field_of_directory();
+        let is_mounted = machine.has("active") && !machine.about("mounted", &field).is_empty();
+        if !is_mounted && !machine.all("masked").contains(&field.as_str()) {
+            words += &format!(" {}", quote(&line.directory.to_string_lossy()));
+        }
+    }
+    words
+}
+
+impl DestroyCluster {
+    /// Runs the command on the standard streams.
+    pub fn run(&self) -> Exit {
+        self.options().run("quorate cluster destroy", || self.destroy())
+    }
+
+    fn destroy(&self) -> Result<String, Stop> {
+        if !Path::new(SOURCE).exists() && !Path::new(INSTALLED).exists() {
+            return Ok("This machine is in no cluster.".into());
+        }
+        if self.yes && self.name.is_none() {
+            let why = "With --yes, name the cluster: `quorate cluster destroy NAME --yes`.";
+            return Err(Stop::Failure((Exit::Usage, why.into())));
+        }
+        let mut session = Session::open(self.options(), &[], ("", FACTS_TO_DESTROY))?;
+        let cluster = session.cluster.clone();
+        if let Some(given) = self.name.as_ref().filter(|given| cluster.name != ***given) {
+            return Err(format!("This cluster is called {}, and not {given}.", cluster.name).into());
+        }
+        let script = |machine: &Survey| {
+            let mut script = String::new();
+            for (index, disk) in cluster.disks() {
+                let command =
+                    machine.paths_to(&disk.device).pop().map_or("false".into(), |it| keys("own-keys", &it, &cluster));
+                script += &format!("{command} || echo foreign-keys {}\n", DiskName(index));
+            }
+            script
+        };
+        session.hosts.learn(&script, &mut session.plan);
+        destroy(&session.hosts.surveys, &cluster, &mut session.plan);
+        if !session.off.is_empty() {
+            let off = session.off.join(", ");
+            session.plan.warn(format!("{off} must never boot again with these disks: it would mount them."));
+        }
+        session.show()?;
+        if session.consent.asks() && prompt("Type the name of the cluster to destroy it: ") != cluster.name.as_str() {
+            return Err(Stop::Ending((Exit::No, UNCHANGED.into())));
+        }
+        session.consent.yes = true;
+        session.consent.obtain().map_err(Stop::Ending)?;
+        session.run()?;
+        Ok(format!(
+            "Cluster {} is destroyed, and its data is still on the disks. One machine at a time can mount a GFS2 with \
+             `-o lockproto=lock_nolock`.",
+            cluster.name
+        ))
+    }
+}
+
+fn keys(task: &str, path: &str, cluster: &Cluster) -> String {
+    format!("quorate child {task} {path} {}", cluster.id.0)
+}
+
+/// Adds the steps that destroy a cluster. The reservations keep the nodes apart until none can start again.
+pub(super) fn destroy(machines: &[Survey], cluster: &Cluster, plan: &mut Plan) {
+    let own = &machines[0];
+    for name in own.all("foreign-keys") {
+        plan.refuse(format!(
+            "{name} has a key of another cluster, or cannot be read. quorate removes no such key. \
+             `quorate disk list` shows the keys."
+        ));
+    }
+    // The reservation of a disk that this machine does not know would stay.
+    let is_newer = |machine: &Survey| machine.running().is_some_and(|it| it.active.version > cluster.version);
+    if machines.iter().any(is_newer) {
+        plan.refuse("A change of the configuration is not complete. Run `quorate setup` where it was begun.".into());
+    }
+    stop(machines, cluster, plan);
+    plan.downtime.push("The cluster does not start again.".into());
+    plan.on_each(machines, "Make sure that nothing uses a data disk", Action::Run, &|machine| {
+        Some(forget::expect_unused(machine, cluster))
+    });
+    plan.on_all(machines, "Forget the cluster", Action::Finish, &forget::settings());
+    plan.on_all(machines, "Make sure that no agent runs", Action::Run, forget::STOP_AGENT);
+    let clear = |path: String| keys("clear-keys", &path, cluster) + "\n";
+    let command = cluster.data.iter().filter_map(|disk| own.paths_to(&disk.device).pop()).map(clear).collect();
+    plan.on(0, "Clear the reservations", Action::Finish, command);
+    // Nothing may activate them at a boot: each machine would do that.
+    for [group, ..] in own.all("volume-group").into_iter().map(fields::<3>).filter(|[.., locks]| *locks == "dlm") {
+        if cluster.data.iter().any(|disk| own.group_of(&disk.device) == Some(group)) {
+            let command = format!(
+                "vgchange --yes --lock-type none --lock-opt force {0}\nvgchange --setautoactivation n {0}",
+                quote(group)
+            );
+            plan.on(0, &format!("Let the volume group {group} work without a cluster"), Action::Finish, command);
+        }
+    }
+    // This machine's file is the last, since a second run begins with it.
+    plan.on_each(machines, "Delete the cluster's secret", Action::Run, &|machine| {
+        (!machine.host.is_empty()).then(forget::source)
+    });
+    plan.on(0, "Delete the cluster's secret here", Action::Run, forget::source());
+}

@@ -1,0 +1,38 @@
+//! Stops a node, and makes it an ordinary machine again. The package stays installed.
+
+use crate::cli::remote::quote;
+use crate::cli::setup::survey::uses_of;
+use crate::cli::setup::volumes::USE_LVMLOCKD;
+use crate::cli::setup::{SOURCE, Survey};
+use crate::config::Cluster;
+
+/// The command that stops the services of a node. Another node takes them over if it can.
+pub(super) const STOP_SERVICES: &str = "systemctl stop quorate-services.service";
+/// The command that unmounts all shared file systems, also those that were mounted by hand.
+pub(super) const UNMOUNT: &str = "systemctl stop quorate-active.target\n\
+    findmnt -rnt gfs2,ocfs2 -o TARGET,OPTIONS | grep -v lock_nolock | cut -d ' ' -f 1 | tac |\n  \
+    while read -r at; do umount \"$(printf %b \"$at\")\" || exit; done";
+/// The command that stops the agent, and fails if the agent stays.
+pub(super) const STOP_AGENT: &str = "systemctl stop quorate.service\n\
+    quorate stats >/dev/null 2>&1 || [ $? != 3 ] || exit 0\n\
+    echo 'The agent has stayed. See journalctl -u quorate.'; false";
+
+/// The command that fails while anything uses a data disk, as it may on a machine whose agent has died.
+pub(super) fn expect_unused(machine: &Survey, cluster: &Cluster) -> String {
+    let paths: Vec<String> = cluster.data.iter().flat_map(|data| machine.paths_to(&data.device)).collect();
+    format!(
+        "uses=$(sh -c {})\n[ -z \"$uses\" ] || {{ echo \"A data disk is still in use: ${{uses#use }}\"; false; }}",
+        quote(&uses_of(&paths.join(" ")))
+    )
+}
+
+/// The command that undoes the work of setup, except for the file. The next boot starts no agent.
+pub(super) fn settings() -> String {
+    let file = "/etc/lvm/lvmlocal.conf";
+    format!("[ ! -e {file} ] || sed -i '\\|^{USE_LVMLOCKD}$|d' {file}\n{}", include_str!("forget.sh"))
+}
+
+/// The command that deletes the file, which has the cluster's secret.
+pub(super) fn source() -> String {
+    format!("rm -f {SOURCE}~ {SOURCE}; sync")
+}

@@ -1,0 +1,204 @@
+//! `quorate node add` and `quorate node remove`.
+
+use super::forget;
+use super::quiesce::{self, Quiesce};
+use super::session::{Session, Stop, find_node};
+use crate::api::Exit;
+use crate::cli::setup::amend::node_of;
+use crate::cli::setup::{Action, Plan, SetupCommand, Step, Survey};
+use crate::config::{Cluster, Node};
+
+planned! {
+    /// Add machines to the cluster. Each gets quorate, the shared file systems of the other nodes, and a journal in
+    /// each GFS2. Attach the shared disks first.
+    #[argh(subcommand, name = "add", example = "quorate node add node3")]
+    AddNode {
+        /// the machines, as HOST or USER@HOST; a user other than root needs sudo
+        #[argh(positional)]
+        hosts: Vec<String>,
+        /// if a journal has to be added, let the other nodes mount again, one after the other
+        #[argh(switch)]
+        remount: bool,
+        /// the .deb or .rpm for machines without this version (default: a copy of the .deb installed here)
+        #[argh(option)]
+        package: Option<String>,
+    }
+}
+
+planned! {
+    /// Take a node out of the cluster. Its services move, it leaves, and its machine forgets the cluster.
+    #[argh(
+        subcommand,
+        name = "remove",
+        example = "quorate node remove node3\nquorate node remove node3 --is-off node3"
+    )]
+    RemoveNode {
+        /// the node, by name or id
+        #[argh(positional)]
+        node: String,
+    }
+}
+
+impl AddNode {
+    /// Runs the command on the standard streams.
+    pub fn run(&self) -> Exit {
+        self.options().run("quorate node add", || self.add())
+    }
+
+    fn add(&self) -> Result<String, Stop> {
+        if self.hosts.is_empty() {
+            return Err(Stop::Failure((Exit::Usage, "Name the machine: `quorate node add node3`.".into())));
+        }
+        let mut session = Session::open(self.options(), &self.hosts, ("", quiesce::FACTS))?;
+        let named: Vec<&Survey> = session.hosts.surveys.iter().filter(|it| self.hosts.contains(&it.host)).collect();
+        session.refuse_other_changes(&|written, installed| {
+            let ids: Vec<_> = named.iter().filter_map(|machine| Some(node_of(written, machine)?.id)).collect();
+            disregard_nodes(written, installed, &|node| ids.contains(&node.id));
+        })?;
+        let (hosts, package) = (self.hosts.clone(), self.package.clone());
+        session.converge(SetupCommand { hosts, package, remount: self.remount, ..SetupCommand::default() });
+        if session.plan.steps.iter().any(|step| step.action == Action::Restart) {
+            let services: Vec<_> = session.cluster.services.iter().collect();
+            let quiesce = Quiesce { directories: None, services: &services };
+            session.hosts.surveys.iter().for_each(|machine| quiesce.refuse_users(machine, &mut session.plan));
+        }
+        session.carry_out()?;
+        Ok(format!("The cluster has {}. `quorate status` shows its state.", self.hosts.join(", ")))
+    }
+}
+
+/// Leaves these nodes out of both configurations, and with them the votes, which follow the number of nodes.
+fn disregard_nodes(written: &mut Cluster, installed: &mut Cluster, is_concerned: &dyn Fn(&Node) -> bool) {
+    for cluster in [written, installed] {
+        cluster.nodes.retain(|node| !is_concerned(node));
+        cluster.qdisk.iter_mut().for_each(|qdisk| qdisk.votes = 0);
+        if let [last] = &mut cluster.nodes[..] {
+            last.votes = 0;
+        }
+    }
+}
+
+impl RemoveNode {
+    /// Runs the command on the standard streams.
+    pub fn run(&self) -> Exit {
+        self.options().run("quorate node remove", || self.remove())
+    }
+
+    fn remove(&self) -> Result<String, Stop> {
+        let mut session = Session::open(self.options(), &[], ("", quiesce::FACTS))?;
+        let Ok(node) = find_node(&session.cluster, &self.node).cloned() else {
+            // An interrupted run may have left other nodes with the old configuration.
+            session.refuse_other_changes(&|_, _| {})?;
+            session.converge(SetupCommand::default());
+            session.carry_out()?;
+            return Ok(format!("{} is no node of {}.", self.node, session.cluster.name));
+        };
+        let name = node.name.to_string();
+        check_removal(&session.cluster, &node)?;
+        session.refuse_other_changes(&|written, installed| {
+            disregard_nodes(written, installed, &|other| other.id == node.id);
+        })?;
+        session.source.edit(&|tables| delete_node(tables, &session.cluster, &node));
+        session.off.retain(|off| *off != name);
+        let Some(at) = session.hosts.position(&session.cluster, &node) else {
+            session.converge(SetupCommand { is_off: vec![name.clone()], ..SetupCommand::default() });
+            session.carry_out()?;
+            return Ok(format!("{name} is removed. Its machine still has the cluster's secret, and must stay off."));
+        };
+        if session.hosts.surveys.len() == 1 {
+            return Err(format!("{name} is the only node that runs. Start another node first.").into());
+        }
+        check_departure(&mut session, at);
+        // Setup plans for the nodes that stay.
+        let (link, machine) = (session.hosts.links.remove(at), session.hosts.surveys.remove(at));
+        session.converge(SetupCommand { is_off: vec![name.clone()], ..SetupCommand::default() });
+        let steps = departure(&machine, session.hosts.surveys.len(), &session.cluster);
+        session.hosts.links.push(link);
+        session.hosts.surveys.push(machine);
+        surround(&mut session.plan, steps);
+        session.carry_out()?;
+        Ok(format!("{name} is removed. Its shared disks can be detached."))
+    }
+}
+
+/// Refuses to remove a node that the cluster or a service cannot do without.
+fn check_removal(cluster: &Cluster, node: &Node) -> Result<(), String> {
+    let name = &node.name;
+    if cluster.nodes.len() == 1 {
+        return Err(format!("{name} is the last node. `quorate cluster destroy` ends the cluster."));
+    }
+    match cluster.services.iter().find(|service| service.nodes[..] == [node.id]) {
+        Some(service) => Err(format!(
+            "Service {} may run only on {name}. Give the service another node, or remove the service.",
+            service.name
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Deletes the table of a node, and its name from the services.
+fn delete_node(tables: &mut serde_json::Value, cluster: &Cluster, node: &Node) {
+    let is_it = |value: &serde_json::Value| *value == node.name.as_str() || *value == node.id.get();
+    if let Some(nodes) = tables["node"].as_array_mut() {
+        nodes.retain(|table| !is_it(&table["name"]));
+        // With one vote, the last node would need the quorum disk for every decision, also for this change.
+        if let [last] = &mut nodes[..]
+            && cluster.nodes.iter().all(|node| node.votes == 1)
+        {
+            last["votes"] = 2.into();
+        }
+    }
+    for service in tables.get_mut("service").and_then(|list| list.as_array_mut()).into_iter().flatten() {
+        if let Some(nodes) = service.get_mut("nodes").and_then(|list| list.as_array_mut()) {
+            nodes.retain(|value| !is_it(value));
+        }
+    }
+}
+
+/// Refuses if the machine with this index cannot leave now, and says what its leave interrupts.
+fn check_departure(session: &mut Session, at: usize) {
+    let (machine, plan) = (&session.hosts.surveys[at], &mut session.plan);
+    let name = machine.name();
+    let services: Vec<_> = session.cluster.services.iter().collect();
+    let quiesce = Quiesce { directories: None, services: &services };
+    quiesce.refuse_users(machine, plan);
+    if !machine.has("agent") {
+        return;
+    }
+    quiesce::refuse_frozen(&session.hosts.surveys, &|service| service.owner.as_deref() == Some(name), plan);
+    if let Err(why) = smol::block_on(session.hosts.links[at].run("quorate leave --dry-run", 60)) {
+        plan.refuse(format!("{name} cannot leave the cluster now: {why}"));
+    }
+    for service in quiesce::services(&session.hosts.surveys).services {
+        match (service.owner.as_deref() == Some(name), service.next) {
+            (true, Some(next)) => plan.downtime.push(format!("Service {} moves to {next}.", service.name)),
+            (true, None) => plan.refuse(format!(
+                "No other node can run service {0}. `quorate service list` says why. To go on without the service, run \
+                 `quorate service stop {0}` first.",
+                service.name
+            )),
+            (false, _) => {}
+        }
+    }
+    plan.downtime.extend(quiesce.downtime(std::slice::from_ref(machine)).map(|it| format!("{name} unmounts. {it}")));
+}
+
+/// The steps on the machine that goes: those before the change of the configuration, and the one after it.
+///
+/// The machine forgets its settings before the cluster forgets the machine. A second run could not find it otherwise.
+fn departure(machine: &Survey, at: usize, cluster: &Cluster) -> (Vec<Step>, Vec<Step>) {
+    let (mut before, mut after) = (Plan::default(), Plan::default());
+    if machine.has("agent") {
+        let command = [forget::STOP_SERVICES, forget::UNMOUNT, forget::STOP_AGENT].join("\n");
+        before.on(at, "Stop the services, unmount, and leave the cluster", Action::Finish, command);
+    }
+    before.on(at, "Make sure that nothing uses a data disk", Action::Run, forget::expect_unused(machine, cluster));
+    before.on(at, "Forget the cluster", Action::Finish, forget::settings());
+    after.on(at, "Delete the cluster's secret", Action::Run, forget::source());
+    (before.steps, after.steps)
+}
+
+fn surround(plan: &mut Plan, (before, after): (Vec<Step>, Vec<Step>)) {
+    plan.steps.splice(..0, before);
+    plan.steps.extend(after);
+}

@@ -1,0 +1,245 @@
+//! `quorate cluster restart`, `reboot` and `upgrade`. They take the nodes from the agent, and so need no setup.
+
+use std::path::Path;
+
+use smol::block_on;
+
+use super::quiesce::{self, Quiesce};
+use super::session::{Options, Stop, is_missing, names_of_off};
+use crate::api::report::{NodeState, Nodes};
+use crate::api::{Client, Exit};
+use crate::cli::config::running;
+use crate::cli::remote::{Machine, NoAccess, quote};
+use crate::cli::rolling::{Errand, Round, TIMEOUT_S, Task};
+use crate::cli::setup::lock::{Lock, NoLock};
+use crate::cli::setup::survey::FACT;
+use crate::cli::setup::{Plan, Survey};
+use crate::cli::setup::{SOURCE, Source};
+use crate::config::Cluster;
+use crate::drv::net::udp;
+
+/// Prints the digests of the installed binary and of the one that runs.
+const DIGESTS: &str = "sha256sum </usr/sbin/quorate\n\
+    for file in $(grep -las ^@quorate /proc/[0-9]*/cmdline); do sha256sum <${file%/*}/exe && break; done";
+
+/// Defines a command that takes one node after the other.
+macro_rules! rolling {
+    ($command:ident, $name:tt, $reboots:expr, $help:tt) => {
+        planned! {
+            #[doc = $help]
+            #[argh(subcommand, name = $name, error_code(7, "a node was not back in time"))]
+            $command {
+                /// only these machines, as HOST or USER@HOST (default: all nodes)
+                #[argh(positional, arg_name = "host")]
+                hosts: Vec<String>,
+                /// a shell command to run as root on each machine, before its restart
+                #[argh(option)]
+                before: Option<String>,
+                /// seconds that each step may take (default 900)
+                #[argh(option, default = "TIMEOUT_S")]
+                timeout: u64,
+            }
+        }
+
+        impl $command {
+            /// Runs the command on the standard streams.
+            pub fn run(&self) -> Exit {
+                self.options().run(concat!("quorate cluster ", $name), || {
+                    let nodes = Reached::log_in(self.options(), &self.hosts)?;
+                    let errand = |it: &String| Errand {
+                        doing: "running the command".into(),
+                        script: it.clone(),
+                        input: Vec::new(),
+                    };
+                    let before = self.before.iter().map(errand).collect();
+                    let task = Task { reboots: $reboots, before, timeout_s: self.timeout, is_off: nodes.off.clone() };
+                    roll(self.options(), &nodes.cluster, nodes.machines.iter().collect(), task)?;
+                    Ok("Done.".into())
+                })
+            }
+        }
+    };
+}
+
+rolling!(
+    RestartCluster,
+    "restart",
+    false,
+    "Restart the agents, one after the other. The command waits for good health in between, and stops at the first \
+     trouble."
+);
+rolling!(RebootCluster, "reboot", true, "Reboot the machines, one after the other, as for a new kernel.");
+
+planned! {
+    /// Install a new package of quorate on one node after the other, and restart each agent. Nodes that run the package
+    /// already are left alone.
+    #[argh(subcommand, name = "upgrade", example = "quorate cluster upgrade ./quorate.deb ./cockpit-quorate.deb")]
+    UpgradeCluster {
+        /// the .deb or .rpm of quorate, on this machine
+        #[argh(positional)]
+        package: String,
+        /// further packages, such as that of the web UI; each goes to the nodes that have an earlier version of it
+        #[argh(positional)]
+        more: Vec<String>,
+        /// reboot each machine, instead of restarting its agent
+        #[argh(switch)]
+        reboot: bool,
+        /// seconds that each step may take (default 900)
+        #[argh(option, default = "TIMEOUT_S")]
+        timeout: u64,
+    }
+}
+
+/// The machines whose turn is to come.
+struct Reached {
+    machines: Vec<Machine>,
+    /// The names of the nodes that are off.
+    off: Vec<String>,
+    cluster: Box<Cluster>,
+    _locks: Vec<Lock>,
+}
+
+impl Reached {
+    /// Logs in to these machines, or else to all nodes. That goes one after the other, since each may ask for a
+    /// password.
+    fn log_in(options: Options<'_>, hosts: &[String]) -> Result<Reached, Stop> {
+        let agent = Client::new(None);
+        let (cluster, nodes) =
+            running::fetch(agent, None).and_then(|it| Ok((it, agent.report::<Nodes>()?))).map_err(Stop::Failure)?;
+        let online = nodes.machines().filter(|node| node.state != NodeState::Offline).map(|node| node.name.clone());
+        let off = names_of_off(options.is_off, &cluster, &online.collect::<Vec<_>>())?;
+        let mut machines =
+            hosts.iter().map(|host| Machine::connect(host)).collect::<Result<Vec<_>, _>>().map_err(String::from)?;
+        if hosts.is_empty() {
+            let source = Source(std::fs::read_to_string(SOURCE).unwrap_or_default());
+            let others = cluster.nodes.iter().filter(|node| !node.addresses.iter().any(|it| udp::is_local(it.ip)));
+            for node in others.filter(|node| !off.iter().any(|name| node.name == **name)) {
+                machines.push(Machine::connect(&source.login(node)).map_err(|why| match why {
+                    NoAccess::Absent(why) => format!("{why} {}", is_missing(&node.name)),
+                    NoAccess::Refused(why) => why,
+                })?);
+            }
+            machines.push(Machine::local());
+        }
+        let mut locks = Vec::new();
+        if !options.consent.dry_run {
+            for machine in &machines {
+                locks.push(Lock::take(machine).map_err(|(NoLock::Held(why) | NoLock::Failed(why))| why)?);
+            }
+        }
+        Ok(Reached { machines, off, cluster, _locks: locks })
+    }
+}
+
+/// Refuses if a process would keep one of these machines from unmounting.
+fn check_users(cluster: &Cluster, machines: &[&Machine]) -> Result<(), String> {
+    let (services, mut plan): (Vec<_>, _) = (cluster.services.iter().collect(), Plan::default());
+    for machine in machines {
+        let facts = block_on(machine.run(&[FACT, "exec 2>/dev/null\n", quiesce::FACTS, "true"].concat(), 120))?;
+        Quiesce { directories: None, services: &services }.refuse_users(&Survey::parse("", &facts), &mut plan);
+    }
+    plan.problems.pop().map_or(Ok(()), |problem| Err(problem.text))
+}
+
+fn roll(options: Options<'_>, cluster: &Cluster, machines: Vec<&Machine>, task: Task) -> Result<(), Stop> {
+    if !task.reboots {
+        check_users(cluster, &machines)?;
+    }
+    let what = match (task.reboots, task.before.first()) {
+        (true, _) => "Reboots",
+        (false, Some(errand)) if !errand.input.is_empty() => "Installs the package and restarts the agent on",
+        (false, _) => "Restarts the agent on",
+    };
+    let (round, report) = (Round::plan(machines, task).map_err(Stop::Failure)?, options.consent.report());
+    report.say("plan", &format!("{what} {}, in this order.", round.names().join(", ")));
+    let each = "Each node in turn unmounts the shared storage, and its services move.".to_owned();
+    report.downtime(&[vec![each], round.losses()].concat());
+    options.consent.obtain().map_err(Stop::Ending)?;
+    round.run(&report).map_err(|(exit, why)| Stop::Ending((exit, why)))
+}
+
+impl UpgradeCluster {
+    /// Runs the command on the standard streams.
+    pub fn run(&self) -> Exit {
+        self.options().run("quorate cluster upgrade", || self.upgrade())
+    }
+
+    fn upgrade(&self) -> Result<String, Stop> {
+        let packages = [&self.package].into_iter().chain(&self.more).map(|path| Package::read(path));
+        let packages = packages.collect::<Result<Vec<_>, _>>().map_err(|why| Stop::Failure((Exit::Usage, why)))?;
+        let digest = packages[0].digest_of_binary().map_err(|why| Stop::Failure((Exit::Usage, why)))?;
+        let nodes = Reached::log_in(self.options(), &[])?;
+        let mut due = Vec::new();
+        for machine in &nodes.machines {
+            let digests = block_on(machine.run(DIGESTS, 120))?;
+            if digests.lines().filter(|line| line.starts_with(&digest)).count() < 2 {
+                due.push(machine);
+            }
+        }
+        if !due.is_empty() {
+            let (before, is_off) = (vec![install(&packages)], nodes.off.clone());
+            let task = Task { reboots: self.reboot, before, timeout_s: self.timeout, is_off };
+            roll(self.options(), &nodes.cluster, due, task)?;
+        }
+        Ok(match nodes.off.join(", ") {
+            off if off.is_empty() => format!("All nodes run {}.", self.package),
+            off => format!("The nodes run {}, except {off}. Run this command again when that is back.", self.package),
+        })
+    }
+}
+
+/// A .deb or an .rpm.
+struct Package<'a> {
+    path: &'a str,
+    name: String,
+    is_rpm: bool,
+    bytes: Vec<u8>,
+}
+
+impl<'a> Package<'a> {
+    fn read(path: &'a str) -> Result<Package<'a>, String> {
+        let bytes = std::fs::read(path).map_err(|why| format!("Cannot read {path}: {why}."))?;
+        let is_rpm = Path::new(path).extension().is_some_and(|end| end == "rpm");
+        let script = if is_rpm { "rpm -qp --qf %{NAME} -- \"$0\"" } else { "dpkg-deb -f -- \"$0\" Package" };
+        let name =
+            examine(script, path).map_err(|why| format!("{path} is no .deb or .rpm for this machine ({why})."))?;
+        Ok(Package { path, name, is_rpm, bytes })
+    }
+
+    /// Two builds may have the same version, so the binary itself tells whether a node has this package.
+    fn digest_of_binary(&self) -> Result<String, String> {
+        if self.name != "quorate" {
+            return Err(format!("{} is the package {}. Name that of quorate first.", self.path, self.name));
+        }
+        let script = match self.is_rpm {
+            true => "rpm -qp --dump -- \"$0\" | awk '$1 ~ /bin.quorate$/ { print $4 }'",
+            false => "dpkg-deb --fsys-tarfile -- \"$0\" | tar -xO ./usr/sbin/quorate | sha256sum | cut -c -64",
+        };
+        examine(script, self.path).map_err(|why| format!("Cannot find the binary in {} ({why}).", self.path))
+    }
+}
+
+/// The output of a script that has the file as `$0`.
+fn examine(script: &str, file: &str) -> Result<String, String> {
+    let output = block_on(Machine::local().run(&format!("sh -c {} {}", quote(script), quote(file)), 120))?;
+    Some(output.trim().to_owned()).filter(|text| !text.is_empty()).ok_or("no answer".into())
+}
+
+/// All packages arrive before any is installed, and the package manager gets them together.
+fn install(packages: &[Package<'_>]) -> Errand {
+    let mut script = "set -e; dir=$(mktemp -d -p /var/tmp); trap 'rm -r $dir' EXIT; cd $dir; set --\n".to_owned();
+    for (at, Package { name, is_rpm, bytes, .. }) in packages.iter().enumerate() {
+        let (file, count) = (format!("{at}.{}", if *is_rpm { "rpm" } else { "deb" }), bytes.len());
+        let has_it = format!("{} {}", if *is_rpm { "rpm -q" } else { "dpkg -L" }, quote(name));
+        script += &format!(
+            "dd of={file} iflag=fullblock,count_bytes bs=64k count={count} status=none\n\
+             [ $(stat -c %s {file}) = {count} ]\n! {has_it} >/dev/null 2>&1 || set -- \"$@\" {file}\n"
+        );
+    }
+    script += match packages[0].is_rpm {
+        true => "rpm -U --replacepkgs --replacefiles --oldpackage \"$@\"",
+        false => "DEBIAN_FRONTEND=noninteractive dpkg --force-confold -i \"$@\"",
+    };
+    let input = packages.iter().flat_map(|package| package.bytes.iter().copied()).collect();
+    Errand { doing: "installing the package".into(), script, input }
+}

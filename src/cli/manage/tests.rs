@@ -1,0 +1,217 @@
+//! The refusals that protect data, from made-up surveys. tests/it/cli/manage.rs runs whole commands.
+
+use super::fs_check::{self, Fsck};
+use super::{cluster, fs_grow};
+use crate::cli::setup::volumes::{NewFileSystem, Volumes};
+use crate::cli::setup::{Action, Plan, Source, Survey};
+use crate::config::Cluster;
+
+const FILE: &str = r#"
+cluster = { name = "shop", key = "0101010101010101010101010101010101010101010101010101010101010102" }
+node = [{ id = 1, name = "n1", addresses = ["10.0.0.1"] }, { id = 2, name = "n2", addresses = ["10.0.0.2"] }]
+data = [{ device = "wwid:naa.b" }, { device = "wwid:naa.c" }]
+"#;
+
+/// A member with /storage on a shared volume of data1. data2 is empty.
+const MEMBER: &str = "member\nactive\nagent {}\nuses-lvmlockd\nconfig 00\nstarted quorate-services.service
+disk sdb naa.b\nvolume sdb 8000000000 LVM2_member\ngroup shared /dev/sdb
+disk sdc naa.c\nvolume sdc 8000000000 blank
+volume-group shared 1000000000 dlm\nlogical-volume shared storage 7000000000 all-nodes,made-by-quorate
+holds shared storage gfs2 shop:storage\ngfs2 /storage /dev/shared/storage shop:storage
+gfs2-volume /storage shared storage\nshared /dev/shared/storage /storage gfs2 noatime 0 0
+fstab /storage gfs2\nmounted /storage gfs2";
+
+struct World {
+    machines: Vec<Survey>,
+    cluster: Box<Cluster>,
+}
+
+/// Two members. `facts` have priority on the machine with this index; `-WORDS` removes those that begin so.
+fn world(at: usize, facts: &str, more_of_file: &str) -> World {
+    let machine = |(index, host): (usize, &str)| {
+        let changes: Vec<&str> = facts.split("; ").filter(|_| index == at).collect();
+        let is_kept =
+            |line: &&str| !changes.iter().any(|it| it.strip_prefix('-').is_some_and(|it| line.starts_with(it)));
+        let lines: Vec<&str> = changes.iter().copied().chain(MEMBER.lines().filter(is_kept)).collect();
+        Survey::parse(host, &format!("name n{}\n{}", index + 1, lines.join("\n")))
+    };
+    let cluster = Source(format!("{FILE}{more_of_file}")).cluster().unwrap();
+    World { machines: ["", "n2"].into_iter().enumerate().map(machine).collect(), cluster }
+}
+
+impl World {
+    fn volumes(&self) -> Volumes<'_> {
+        Volumes { machines: &self.machines, cluster: &self.cluster }
+    }
+
+    fn create(&self, directory: &str, disks: &[usize]) -> Result<Plan, String> {
+        let new = NewFileSystem { directory, disks, group: Some("shared"), bytes: None };
+        planned(|plan| self.volumes().create(&new, plan))
+    }
+
+    fn grow(&self, disks: &[usize], bytes: Option<u64>) -> Result<Plan, String> {
+        planned(|plan| fs_grow::plan(&self.volumes(), "/storage", (disks, bytes), plan))
+    }
+
+    fn check(&self, fsck: Fsck) -> Result<Plan, String> {
+        planned(|plan| fs_check::plan(&self.machines, &self.cluster, "/storage", fsck, plan))
+    }
+
+    fn with(&self, planner: fn(&[Survey], &Cluster, &mut Plan)) -> Result<Plan, String> {
+        planned(|plan| {
+            planner(&self.machines, &self.cluster, plan);
+            Ok(())
+        })
+    }
+}
+
+fn planned(planner: impl FnOnce(&mut Plan) -> Result<(), String>) -> Result<Plan, String> {
+    let mut plan = Plan::default();
+    planner(&mut plan)?;
+    match plan.problems.iter().find(|problem| problem.fatal) {
+        Some(problem) => Err(problem.text.clone()),
+        None => Ok(plan),
+    }
+}
+
+#[track_caller]
+fn refused(result: Result<Plan, String>, words: &str) {
+    match result {
+        Err(why) => assert!(why.contains(words), "`{words}` is not in: {why}"),
+        Ok(plan) => panic!("no refusal with `{words}`: {:#?}", plan.steps),
+    }
+}
+
+/// The position of the first step that has these words in a command.
+fn find(plan: &Plan, words: &str) -> Option<usize> {
+    let has_them = |line: &str| line.contains(words) && !line.trim_start().starts_with('#');
+    plan.steps.iter().position(|step| step.commands.iter().any(|(_, command)| command.lines().any(has_them)))
+}
+
+/// The step before that one runs on all machines, and has these words.
+#[track_caller]
+fn follows_on_all(plan: &Plan, later: &str, earlier: &str) {
+    let before = &plan.steps[find(plan, later).expect(later) - 1];
+    assert!(before.commands.len() == 2 && before.commands.iter().all(|it| it.1.contains(earlier)), "{before:?}");
+}
+
+#[test]
+fn no_disk_joins_a_group_if_any_node_objects() {
+    let plan = world(0, "", "").create("/archive", &[1]).unwrap();
+    follows_on_all(&plan, "vgextend shared /dev/sdc", "blkid -p --no-part-details /dev/sdc");
+    for (facts, words) in [
+        ("volume sdc 8000000000 ext4 photos", "never overwrites data"),
+        ("volume sdc 8000000000 unknown", "never overwrites data"),
+        ("volume sdc 4000000000 blank", "different sizes"),
+        ("-volume sdc", "cannot read data2"),
+        ("-member", "must be in the cluster"),
+        ("disk-pending", "may not be used yet"),
+    ] {
+        for at in [0, 1] {
+            refused(world(at, facts, "").create("/archive", &[1]), words);
+            refused(world(at, facts, "").grow(&[1], None), words);
+        }
+    }
+    let service = "[[service]]\nname = 'vm'\ndisks = ['wwid:naa.c']\nresource = [{ kind = 'port', port = 80 }]";
+    refused(world(0, "", service).create("/archive", &[1]), "belongs to service vm");
+    assert_eq!(find(&world(0, "", "").create("/archive", &[]).unwrap(), "sdc"), None, "it was not named");
+}
+
+#[test]
+fn only_a_new_and_unnamed_volume_is_formatted() {
+    let made = "logical-volume shared archive 1000000000 all-nodes,made-by-quorate";
+    for facts in ["", made] {
+        let plan = world(0, facts, "").create("/archive", &[]).unwrap();
+        follows_on_all(&plan, "mkfs.gfs2", "blkid -p --no-part-details /dev/shared/archive");
+        assert_eq!(find(&plan, "lvcreate").is_some(), facts.is_empty());
+    }
+    for (at, facts, words) in [
+        (0, "logical-volume shared archive 1000000000 all-nodes", "never overwrites data"),
+        (0, &format!("{made}; holds shared archive ext4 photos"), "never overwrites data"),
+        (1, "shared /dev/mapper/shared-archive /old gfs2 defaults 0 0", "is not formatted"),
+        (1, "shared /dev/shared/archive /archive gfs2 defaults 0 0", "is not formatted"),
+        (1, "shared LABEL=x /archive gfs2 defaults 0 0", "belongs to LABEL=x"),
+        (1, "fstab /archive ext4", "belongs to another file system"),
+        (1, "volume sdd 1000 gfs2 shop:archive", "has the label shop:archive"),
+        (0, "-volume-group; volume-group shared 1000000000", "is not shared"),
+        (1, "-volume-group; volume-group shared 1000000000", "of n2 is not shared"),
+        (0, "group shared /dev/sdz", "is no data disk"),
+    ] {
+        refused(world(at, facts, "").create("/archive", &[]), words);
+    }
+    let service = "[[service]]\nname = 'db'\nresource = [{ kind = 'lvm', group = 'shared' }]";
+    refused(world(0, "", service).create("/archive", &[]), "Service db uses shared");
+    assert_eq!(find(&world(0, "", "").create("/storage", &[0]).unwrap(), "mkfs"), None);
+}
+
+#[test]
+fn each_layer_grows_only_after_all_nodes_agree_on_the_one_below() {
+    let plan = world(0, "", "").grow(&[], Some(7_500_000_000)).unwrap();
+    for (later, device) in [("pvresize", "/dev/sdb"), ("gfs2_grow", "/dev/shared/storage")] {
+        follows_on_all(&plan, later, &format!("blockdev --getsize64 {device}"));
+        assert_eq!(plan.steps[find(&plan, later).unwrap() - 1].action, Action::Compare);
+    }
+    follows_on_all(&world(1, "-holds", "").grow(&[], None).unwrap(), "gfs2_grow", "lvchange --refresh");
+    assert!(["pvmove", "vgreduce", "lvreduce", "lvresize"].iter().all(|word| find(&plan, word).is_none()));
+    refused(world(0, "", "").grow(&[], Some(6_000_000_000)), "cannot shrink");
+}
+
+#[test]
+fn a_check_only_reads_and_follows_the_masks() {
+    for (fsck, command) in [(Fsck::Read, "fsck.gfs2 -n"), (Fsck::Repair, "fsck.gfs2 -y")] {
+        // A node without an agent could boot meanwhile.
+        let plan = world(1, "-member; -agent; -mounted", "").check(fsck).unwrap();
+        follows_on_all(&plan, command, "/sys/kernel/dlm/storage");
+        follows_on_all(&plan, "/sys/kernel/dlm/storage", "systemctl mask");
+        assert!(find(&plan, command) < find(&plan, "systemctl unmask"));
+    }
+    refused(world(1, "own-unit /storage", "").check(Fsck::Read), "cannot be masked");
+    refused(world(1, "gfs2 /other /dev/dm-3 shop:storage", "").check(Fsck::Read), "also has this file system");
+}
+
+#[test]
+fn a_check_starts_the_services_that_any_node_has_noted() {
+    let service = "[[service]]\nname = 'db'\nresource = [{ kind = 'port', port = 80 }]";
+    let noted = world(1, "stopped-service /var/lib/quorate/check/storage.mount.services db", service);
+    for fsck in [Fsck::Read, Fsck::None] {
+        assert!(find(&noted.check(fsck).unwrap(), "service start").is_some());
+        assert_eq!(find(&world(0, "", service).check(fsck).unwrap(), "service start"), None);
+    }
+}
+
+#[test]
+fn the_user_of_a_busy_mount_is_named_and_not_killed() {
+    let commands = |world: &World| [world.check(Fsck::Read), world.with(cluster::stop), world.with(cluster::destroy)];
+    let user = "user /storage 77 /system.slice/backup.service tar";
+    commands(&world(1, user, "")).into_iter().for_each(|it| refused(it, "On n2, process 77 (tar) uses /storage"));
+    for plan in commands(&world(1, &format!("{user}; dependent /storage backup.service active"), "")) {
+        let plan = plan.unwrap();
+        assert!(plan.downtime.concat().contains("backup.service"));
+        assert!(["kill", "fuser", "umount -l", "--lazy", "reboot"].iter().all(|word| find(&plan, word).is_none()));
+    }
+}
+
+#[test]
+fn no_node_leaves_before_all_have_unmounted_and_the_reservations_outlast_them() {
+    let plan = world(0, "", "").with(cluster::destroy).unwrap();
+    follows_on_all(&plan, "quorate leave", "systemctl stop quorate-active.target");
+    follows_on_all(&plan, "clear-keys", "quorate stats");
+    // Only the reservation keeps the programs of a dead agent from the disks.
+    follows_on_all(&world(1, "-agent; -member", "").with(cluster::destroy).unwrap(), "forget-mounts", "still in use");
+    assert!(find(&plan, "update-initramfs") < find(&plan, "clear-keys"));
+    let erasers = ["wipefs", "mkfs", "lvremove", "vgremove", "qdisk format", "confirm-off", "replace-slot", "give-up"];
+    assert!(erasers.iter().all(|word| find(&plan, word).is_none()));
+    refused(world(0, "foreign-keys data2", "").with(cluster::destroy), "data2 has a key of another cluster");
+    refused(world(1, "-active", "").with(cluster::stop), "n2 cannot unmount");
+}
+
+#[test]
+fn a_start_reboots_nothing_and_keeps_the_mask_of_a_check() {
+    assert!(world(0, "", "").with(cluster::start).unwrap().steps.is_empty());
+    let stopped = "-agent; -member; -active; -mounted";
+    refused(world(1, &format!("{stopped}; gate-was-open"), "").with(cluster::start), "only after a reboot");
+    for (more, mounts) in [("", true), ("masked /storage", false)] {
+        let plan = world(1, &format!("{stopped}; {more}"), "").with(cluster::start).unwrap();
+        assert_eq!((find(&plan, " /storage").is_some(), find(&plan, "unmask")), (mounts, None));
+    }
+}

@@ -1,0 +1,78 @@
+//! Shows a plan, asks, and carries it out.
+
+use std::io::IsTerminal;
+
+use super::hosts::Hosts;
+use super::plan::Goal;
+use super::report::{Report, UNCHANGED};
+use super::run;
+use super::step::{Action, Plan, Problem};
+use crate::api::{Exit, Failure};
+use crate::cli::term::confirm;
+
+/// The end of a command that has not reached its goal: its exit code and its last words.
+pub(in crate::cli) type Ending = (Exit, String);
+
+/// The options that every command with a plan has.
+#[derive(Clone, Copy)]
+pub(in crate::cli) struct Consent {
+    pub dry_run: bool,
+    pub yes: bool,
+    pub json: bool,
+}
+
+impl Consent {
+    pub fn asks(self) -> bool {
+        !self.yes && !self.dry_run
+    }
+
+    pub fn report(self) -> Report {
+        Report { json: self.json }
+    }
+
+    /// Fails unless this process can ask and act.
+    pub fn check(self) -> Result<(), Failure> {
+        if self.asks() && (self.json || !std::io::stdin().is_terminal()) {
+            let why = "There is no terminal to ask on. Use --dry-run to see the plan, and --yes to accept it.";
+            return Err((Exit::Usage, why.into()));
+        }
+        if !rustix::process::geteuid().is_root() {
+            return Err((Exit::Permission, "Run it as root.".into()));
+        }
+        Ok(())
+    }
+
+    /// Shows the problems, and fails if one is fatal.
+    pub fn review(self, plan: &mut Plan, hosts: &Hosts, goal: &Goal) -> Result<(), Ending> {
+        if let Some(step) = plan.steps.iter().find(|step| step.action == Action::Restart) {
+            match run::restarts(step, hosts, goal) {
+                Ok(round) => plan.downtime.extend(round.losses()),
+                Err(why) => plan.refuse(why),
+            }
+        }
+        plan.problems.iter().for_each(|problem| self.report().problem(problem));
+        if plan.is_refused() {
+            return Err((Exit::No, format!("{UNCHANGED} Correct this, and run the command again.")));
+        }
+        Ok(())
+    }
+
+    /// Fails after a dry run, and if the operator does not agree.
+    pub fn obtain(self) -> Result<(), Ending> {
+        if self.dry_run {
+            return Err((Exit::Ok, format!("This was a dry run. {UNCHANGED}")));
+        }
+        if self.asks() && confirm().is_err() {
+            return Err((Exit::No, UNCHANGED.into()));
+        }
+        Ok(())
+    }
+
+    /// Runs the steps, up to the first that fails.
+    pub fn run(self, plan: &Plan, hosts: &Hosts, goal: &mut Goal) -> Result<(), Ending> {
+        run::steps(&plan.steps, hosts, goal, &self.report()).map_err(|text| {
+            self.report().problem(&Problem { fatal: true, text });
+            (Exit::No, "Correct this, and run the command again: it continues where it stopped.".into())
+        })
+    }
+}

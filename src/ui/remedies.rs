@@ -1,0 +1,337 @@
+//! What to do about each reason for bad health: the step that `status` shows, and the text of `explain`.
+
+use core::fmt::{self, Write};
+
+use super::wrap::Wrap;
+use crate::base::nearest::nearest;
+use crate::health::Trouble;
+
+/// The remedy of a kind of reason.
+pub struct Remedy {
+    /// One line of at most 78 columns.
+    pub next_step: &'static str,
+    /// A paragraph.
+    pub background: &'static str,
+    /// A file in docs/guide.
+    pub page: &'static str,
+}
+
+/// Writes the answer to `explain ID`.
+pub fn explain(trouble: Trouble, out: &mut dyn Write) -> fmt::Result {
+    let Remedy { next_step, background, page } = remedy(trouble);
+    let (id, health, meaning) = (trouble.as_str(), trouble.severity().verdict(), trouble.meaning());
+    let out = &mut Wrap::new(out, 0);
+    writeln!(out, "{id} (health: {health}): {meaning}\n\n{background}\n")?;
+    writeln!(out, "What to do: {next_step}\nMore: /usr/share/doc/quorate/guide/{page}")
+}
+
+/// Writes all ids with their meanings.
+pub fn list(out: &mut dyn Write) -> fmt::Result {
+    let out = &mut Wrap::new(out, 19);
+    Trouble::ALL.iter().try_for_each(|trouble| writeln!(out, "{:18} {}", trouble.as_str(), trouble.meaning()))
+}
+
+/// The kind with this id, which may still have the brackets of `status`. Otherwise the most similar id, if any.
+pub fn find(id: &str) -> Result<Trouble, Option<&'static str>> {
+    let (id, all) = (id.trim_matches(['[', ']', ',']), Trouble::ALL.iter().copied());
+    all.clone().find(|trouble| trouble.as_str() == id).ok_or_else(|| nearest(id, all.map(Trouble::as_str)))
+}
+
+/// The remedy for this kind.
+pub const fn remedy(trouble: Trouble) -> Remedy {
+    let (next_step, background, page) = match trouble {
+        Trouble::DataDisk => (
+            "Check this node's connection to the storage: `quorate disk list`",
+            "`quorate disk list` shows the last error, and `dmesg` what the kernel saw. Repair the path, the \
+             login or the mapping of the LUN. If the other nodes still reach the disk, they fence this node once \
+             it blocks a file system. If a disk is dead for all nodes, see `quorate recover give-up --help`.",
+            "outages.md",
+        ),
+        Trouble::Blocked => (
+            "Repair that node's storage connection, or run `quorate node fence NODE`",
+            "A node that has lost its storage keeps its locks, so files hang on all nodes. The other nodes fence \
+             that node after timing.max_disk_stall_ms, if they can show that the storage works. Do not fence a \
+             node while the storage itself is stalled for all.",
+            "outages.md",
+        ),
+        Trouble::NotJoined => (
+            "Remove the obstacle that the line \"Waiting for\" names.",
+            "This node may not use the shared storage before the other nodes have admitted it. The usual causes \
+             are a firewall, a missing disk, or too few running nodes.",
+            "troubleshooting.md",
+        ),
+        Trouble::NoQuorum => (
+            "Start the missing nodes, or repair the network or the quorum disk.",
+            "The nodes that hear each other have too few votes, so they mount nothing and start no service. \
+             `quorate cluster votes` shows whose votes are missing. If most nodes are gone for good, the guide \
+             has the steps to go on without them.",
+            "operations.md",
+        ),
+        Trouble::ViewNotActive => (
+            "A fence takes some seconds. If this lasts, see the line \"Waiting for\".",
+            "A failed node is not proven fenced yet, so locks and failovers wait. This normally takes seconds. It \
+             lasts if a data disk does not answer, or has the key of another cluster.",
+            "alarms.md",
+        ),
+        Trouble::Mount => (
+            "`quorate fs list` says why, and how to mount it.",
+            "A shared file system of /etc/fstab is not mounted on this node. `journalctl -u` with the name of the \
+             mount unit shows the last error. After an interrupted check, repeat `quorate fs check`.",
+            "gfs2.md",
+        ),
+        Trouble::Lockspace => (
+            "`quorate fs lockspaces` on the coordinator names the node that holds it up.",
+            "The kernel grants no locks while the members of a file system change. Check that TCP port 21064 is \
+             open between the nodes. If one node holds the change up, `quorate node fence` ends the wait.",
+            "gfs2.md",
+        ),
+        Trouble::LockNetwork => (
+            "Repair the first network, or run `quorate node fence NODE`",
+            "GFS2 and OCFS2 take their locks over the first network only. The nodes still hear each other on the \
+             second network, so they fence nobody. Fence the node that has lost its connection.",
+            "network.md",
+        ),
+        Trouble::LocksStalled => (
+            "`quorate fs locks` names the node that does not answer.",
+            "POSIX locks use the UDP port above that of the heartbeats, 5406 by default. Open that port between \
+             all nodes.",
+            "locks.md",
+        ),
+        Trouble::ServiceDown => (
+            "`quorate service list` says why.",
+            "`quorate events` shows the output of the resource that has failed. After the fix, `quorate service \
+             start NAME` makes the nodes forget the failures, and try again.",
+            "alarms.md",
+        ),
+        Trouble::ReturnedKey => (
+            "Check the file systems, and then run `quorate dismiss`",
+            "The storage has gone back to an earlier list of reservation keys, so a fenced node may have written. \
+             Find out whether the target has restarted. Run `quorate fs check` for each GFS2.",
+            "alarms.md",
+        ),
+        Trouble::Unfenced => (
+            "Add that disk to the cluster: `quorate disk add DISK`",
+            "A volume group was extended onto a disk that is no data disk. A fenced node could still write to \
+             that disk.",
+            "volumes.md",
+        ),
+        Trouble::FenceBlocked => (
+            "Find the owner of the key: `quorate pr initiators DISK`",
+            "quorate never removes a key that is not its own, and cannot prove a fence while that key is there. \
+             Remove the key only when you know that no other cluster uses the disk.",
+            "alarms.md",
+        ),
+        Trouble::NodeOffline => (
+            "Boot that node. If its machine is up, run `quorate cluster start`.",
+            "A node joins by itself when it boots. If the machine is gone for good, run `quorate node remove NODE \
+             --is-off NODE`. `quorate cluster fences` shows why the node was evicted.",
+            "operations.md",
+        ),
+        Trouble::PeerDisk => (
+            "Run `quorate disk list` on that node.",
+            "Another node cannot reach a data disk, so it could not take a service over. Repair its path, its \
+             login or the mapping of the LUN.",
+            "outages.md",
+        ),
+        Trouble::QuorumDisk => (
+            "`quorate qdisk status` on that node says why.",
+            "Without the quorum disk its votes are missing, so the next failure may cost the quorum. The nodes \
+             use the disk again by themselves when it works.",
+            "alarms.md",
+        ),
+        Trouble::LostSlot => (
+            "Start the missing nodes; `quorate qdisk status` has the details.",
+            "A node repairs its own slot when it starts. Only if its machine is off for good, `quorate recover \
+             replace-slot NODE` gives the slot up.",
+            "alarms.md",
+        ),
+        Trouble::Score => (
+            "`quorate cluster heuristics` on that node shows the test that fails.",
+            "A node whose heuristics fail cannot use the votes of the quorum disk. Repair its network, or correct \
+             the heuristic in cluster.toml and run `quorate setup`.",
+            "alarms.md",
+        ),
+        Trouble::Network => (
+            "Check that node's cable, switch port and router.",
+            "The network interface for the clients has no carrier, or its router does not answer. Services with a \
+             floating IP move to a node whose network works.",
+            "network.md",
+        ),
+        Trouble::HeartbeatPath => (
+            "Repair the network on which that node is silent.",
+            "The nodes hear each other on one of their two networks only. If that one fails too, one side is \
+             fenced.",
+            "network.md",
+        ),
+        Trouble::LargeFrames => (
+            "Check the MTU of each network interface and switch port.",
+            "Heartbeats arrive, but packets of 1400 bytes do not. A failover needs such packets.",
+            "network.md",
+        ),
+        Trouble::Paths => (
+            "`multipath -ll` shows the paths.",
+            "The disk works, but has fewer paths than before. The agent uses a path again by itself when the path \
+             returns.",
+            "multipath.md",
+        ),
+        Trouble::RootDisk => (
+            "Repair or replace the disk, or shut this node down.",
+            "A node whose system disk fails cannot start or stop its services reliably, so its services move to \
+             other nodes.",
+            "alarms.md",
+        ),
+        Trouble::DiskChange => (
+            "`quorate status -v` says what the change waits for.",
+            "A new data disk must be attached to all nodes. A data disk cannot go while a node still uses it.",
+            "disks.md",
+        ),
+        Trouble::KeyLeft => (
+            "Clear the disk before it is used again, and run `quorate dismiss`",
+            "A disk was removed from the cluster while it did not answer, or while a node was missing. Its \
+             reservation may keep other machines from writing.",
+            "disks.md",
+        ),
+        Trouble::ChangePending => (
+            "Run `quorate config status` on each node.",
+            "A new configuration takes effect when all members have accepted it. To replace the change, correct \
+             cluster.toml and run `quorate setup`.",
+            "operations.md",
+        ),
+        Trouble::NotInstalled => (
+            "Run `quorate setup` on the node where the change was made.",
+            "The running cluster has a newer configuration than this node would boot with, so a power cut can \
+             undo changes.",
+            "operations.md",
+        ),
+        Trouble::Locks => (
+            "`quorate fs locks` shows who holds them.",
+            "A program that asks for a further lock may soon get an error. End the program that holds too many, \
+             or raise the limits under [locks].",
+            "locks.md",
+        ),
+        Trouble::Standby => (
+            "`quorate service list` says what that node lacks.",
+            "The service runs, but might not come back after a failover. After the fix, the node notices by \
+             itself.",
+            "alarms.md",
+        ),
+        Trouble::ServiceFault => (
+            "See `quorate events`. After the fix: `quorate service start NAME`",
+            "The service has failed, and was restarted or moved. This reason ends by itself after the restart \
+             window of the service.",
+            "alarms.md",
+        ),
+        Trouble::StrayCopy => (
+            "`quorate service list` names the node.",
+            "A daemon of the service runs on a node where the cluster has not started it. Find out what has \
+             started the daemon, and disable that.",
+            "alarms.md",
+        ),
+        Trouble::OldCopy => (
+            "`quorate service list` names the resource.",
+            "A service was changed or removed, and its old resources do not stop. Stop them by hand. For a \
+             script, then run `quorate service forget NAME`.",
+            "alarms.md",
+        ),
+        Trouble::Stranded => (
+            "Repair that node's disk, or run `quorate node fence NODE`",
+            "Writes of the service may still be on their way to the disk, so only a fence lets another node start \
+             the service.",
+            "alarms.md",
+        ),
+        Trouble::FileSystemErrors => (
+            "Stop the service, and check its file system.",
+            "The kernel has found an error in an ext4 of the service. The guide has the steps for e2fsck.",
+            "alarms.md",
+        ),
+        Trouble::NoPanic => (
+            "Remove errors=withdraw and debug from /etc/fstab, and mount it again.",
+            "Without errors=panic, a node whose disk fails can give up its locks too early, and so damage the \
+             file system.",
+            "gfs2.md",
+        ),
+        Trouble::Frozen => (
+            "When your work is done: `quorate service thaw NAME`",
+            "The cluster neither checks nor moves a frozen service, so that service does not fail over.",
+            "alarms.md",
+        ),
+        Trouble::ForeignKey => (
+            "Find the owner of the key: `quorate pr initiators DISK`",
+            "Another cluster or tool has registered on a data disk. Remove the key only when you know that nobody \
+             needs it.",
+            "alarms.md",
+        ),
+        Trouble::Mismatch => (
+            "Run `quorate setup`, which gives all nodes the same configuration.",
+            "A node has another secret, version or cluster name, or a copy of its machine runs. Switch a copy \
+             off.",
+            "alarms.md",
+        ),
+        Trouble::KeptOut => (
+            "Fix its cause. To admit the node now: `quorate node admit NODE`",
+            "A node that fails again and again would interrupt the others each time. It joins by itself after it \
+             has been stable for a while.",
+            "alarms.md",
+        ),
+        Trouble::ExampleKey => (
+            "Run `quorate cluster new-secret`",
+            "Anybody who can reach the cluster's network can fence a node with the secret of the example files.",
+            "operations.md",
+        ),
+        Trouble::Selinux => (
+            "Run `quorate setup`, and reboot this node.",
+            "An agent from the initramfs runs in the domain of the kernel. Setup lets systemd start the agent \
+             instead.",
+            "rpm.md",
+        ),
+        Trouble::Bug => (
+            "Please report it with `quorate report`, and run `quorate dismiss`",
+            "The agent could not finish a decision. That may delay a fence, but puts no data at risk.",
+            "alarms.md",
+        ),
+        Trouble::RebootDue => (
+            "Run `quorate cluster restart`",
+            "A new version, a new hook and some other settings take effect when the agent starts again.",
+            "operations.md",
+        ),
+        Trouble::HookFailed => (
+            "Fix the program of the hook, and run `quorate test-alarm`",
+            "You may have missed an alert. `journalctl -t quorate` shows the output of the hook.",
+            "monitoring.md",
+        ),
+        Trouble::Emulated => (
+            "Use this cluster only for trying things out.",
+            "The agent runs with --emulate, so its disks are files, and no machine is ever fenced or reset.",
+            "try.md",
+        ),
+        Trouble::NoWatchdog => (
+            "Give the machine a watchdog, and run `quorate setup`",
+            "If the agent hangs or is killed, the other nodes fence this machine. But nothing resets the machine, \
+             and its daemons keep running.",
+            "debian.md",
+        ),
+        Trouble::ForgetsKeys => (
+            "Let the storage keep its reservations, if it can.",
+            "After a power loss of the storage, an evicted node that has not rebooted can write until the disk is \
+             reserved again.",
+            "targets.md",
+        ),
+    };
+    Remedy { next_step, background, page }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_step_fits_a_line_and_every_page_exists() {
+        for trouble in Trouble::ALL {
+            let Remedy { next_step, page, .. } = remedy(*trouble);
+            assert!(next_step.len() <= 78, "{next_step}");
+            assert!(std::path::Path::new("docs/guide").join(page).exists(), "{page}");
+            assert_eq!(find(&std::format!("[{}]", trouble.as_str())), Ok(*trouble));
+        }
+        assert_eq!(find("no-qourum"), Err(Some("no-quorum")));
+    }
+}

@@ -1,0 +1,147 @@
+//! `quorate node`, `disk` and `cluster` with their real scripts and emulated agents, on the machines of setup.rs.
+//! Each command is interrupted and repeated. File systems need a kernel: the scenario `life` has those.
+
+use std::fs;
+
+use super::setup::{Machines, Running};
+use crate::support::process::wait_until;
+
+/// Stops and starts the agent, whose loop waits for /etc/start.
+const SYSTEMCTL: &str = r#"runs() { quorate stats >/dev/null 2>&1; }
+case "$*" in
+'stop quorate.service') ! runs || quorate leave --yes ;;
+'start quorate.service' | 'restart quorate.service')
+    [ $1 = start ] || ! runs || quorate leave --yes --to-restart
+    runs || { touch /etc/start && quorate wait --active; } ;;
+*is-active*) runs ;;
+esac"#;
+
+fn running(test: &str) -> Option<Running> {
+    let running = Running::new(test, "")?;
+    running.machines.stand_in("systemctl", SYSTEMCTL);
+    Some(running)
+}
+
+impl Machines {
+    /// Kills the command on n1 as soon as a step or a line with this text has begun.
+    fn interrupt(&self, arguments: &str, text: &str) {
+        let script = format!(
+            "mkfifo /etc/pipe; quorate {arguments} --yes --json >/etc/pipe & exec 3</etc/pipe; rm /etc/pipe\n\
+             grep -qE '\"type\":\"(step|progress)\",\"text\":\"{text}' <&3 && kill -9 $!"
+        );
+        self.run("n1", &script);
+    }
+
+    /// Interrupts a command, repeats it, and sees that a third run has no plan.
+    fn interrupt_and_repeat(&self, arguments: &str, text: &str) {
+        self.interrupt(arguments, text);
+        self.expect(&format!("{arguments} --yes"), 0, &[]);
+        let output = self.expect(&format!("{arguments} --yes"), 0, &[]);
+        assert!(!output.contains(r#""type":"plan""#), "{output}");
+    }
+
+    fn await_health(&self, hosts: &[&str]) {
+        for host in hosts {
+            wait_until("the cluster is healthy", || self.run(host, "quorate check; :").contains("all nodes are"));
+            self.run(host, "cd /etc/quorate; quorate config diff --running config");
+        }
+    }
+
+    /// Attaches the empty disk sdd to all machines.
+    fn attach(&self) {
+        self.run("n1", "truncate -s 32M sdd; ln -s $PWD/sdd /dev; ln -s sdd wwid:naa.sdd; mkdir -p block/sdd/device");
+        for (file, text) in [("device/wwid", "naa.sdd\n"), ("device/model", "FILE\n"), ("size", "65536\n")] {
+            fs::write(self.0.0.join("block/sdd").join(file), text).unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_missing_node_is_never_taken_for_one_that_is_off() {
+    let Some(Running { machines, .. }) = &running("a_missing_node_is_never") else { return };
+    let before = machines.file("n1");
+    fs::write(machines.0.0.join("n2/login"), "echo No route to host >&2; exit 255").unwrap();
+    let commands = "node add n3|node remove n2|disk add|disk remove data2|fs create /a --disk data1|fs grow /a|\
+                    fs check /a|cluster stop|cluster start|cluster restart|cluster new-secret|\
+                    cluster destroy my-cluster";
+    for command in commands.split('|') {
+        machines.expect(&format!("{command} --yes"), 1, &["n2 does not answer", "--is-off n2"]);
+        machines.expect(&format!("{command} --yes --is-off n2"), 1, &["n2 is not off"]);
+    }
+    assert_eq!(machines.file("n1"), before);
+}
+
+#[test]
+fn a_command_applies_no_other_change_and_runs_alone() {
+    let Some(Running { machines, .. }) = &running("a_command_applies_no_other") else { return };
+    machines.attach();
+    machines.run("n1", "sed -i /^max_pause/s/7000/7100/ /etc/quorate/cluster.toml");
+    for command in ["node add n3", "node remove n2", "disk add", "disk remove data2", "cluster new-secret"] {
+        machines.expect(&format!("{command} --yes"), 1, &["changes that were not applied"]);
+    }
+    let lock = fs::File::open(machines.0.0.join("n2-run/command.lock")).unwrap();
+    lock.lock().unwrap();
+    for command in ["cluster stop", "cluster restart", "setup"] {
+        machines.expect(&format!("{command} --yes"), 1, &["Another quorate command is changing n2"]);
+    }
+}
+
+#[test]
+fn a_disk_is_added_and_removed() {
+    let Some(Running { machines, .. }) = &running("a_disk_is_added_and_removed") else { return };
+    machines.attach();
+    machines.expect("disk add /dev/sdx --yes", 1, &["is not a disk with a WWID"]);
+    machines.expect("disk add wwid:naa.sdc --yes", 1, &["is the quorum disk"]);
+    machines.expect("disk remove /dev/sdb --yes", 1, &["the only data disk"]);
+    machines.expect("disk add wwid:naa.sdd --dry-run", 0, &["Test the reservations"]);
+    assert!(!machines.file("n1").unwrap().contains("sdd"));
+    machines.interrupt_and_repeat("disk add wwid:naa.sdd", "Let each member examine");
+    assert!(machines.run("n2", "quorate disk list").contains("data2 (wwid:naa.sdd): in use"));
+    machines.interrupt_and_repeat("disk remove data2", "Copy the configuration");
+    assert!(!machines.file("n2").unwrap().contains("sdd"));
+    machines.await_health(&["n1", "n2"]);
+}
+
+#[test]
+fn a_new_secret_replaces_the_old_one() {
+    let Some(Running { machines, .. }) = &running("a_new_secret_replaces") else { return };
+    let secret = || machines.run("n2", "grep ^key /etc/quorate/cluster.toml | cut -d'\"' -f2");
+    for step in ["Let each member examine", "Copy the configuration"] {
+        let old = secret();
+        machines.interrupt("cluster new-secret", step);
+        let output = machines.expect("cluster new-secret --yes", 0, &[]);
+        assert!(!output.contains(secret().trim()) && !output.contains(old.trim()), "a secret is shown");
+        assert!(["n1", "n2"].iter().all(|host| !machines.file(host).unwrap().contains(old.trim())));
+        machines.await_health(&["n1", "n2"]);
+    }
+}
+
+#[test]
+fn a_node_is_removed_and_the_last_one_runs_alone() {
+    let Some(Running { machines, .. }) = &running("a_node_is_removed") else { return };
+    machines.run("n2", "echo 'LABEL=a:b /a gfs2 noauto' >/etc/fstab");
+    machines.interrupt_and_repeat("node remove n2", "Write /etc/quorate/cluster.toml");
+    machines.run("n2", "! ls /etc/quorate/c* && ! quorate stats && grep '^#.*gfs2' /etc/fstab");
+    machines.await_health(&["n1"]);
+    machines.expect("node remove n1 --yes", 1, &["the last node"]);
+}
+
+#[test]
+fn a_cluster_stops_starts_restarts_and_is_destroyed() {
+    let Some(Running { machines, .. }) = &running("a_cluster_stops_starts") else { return };
+    machines.interrupt_and_repeat("cluster stop", "Unmount");
+    machines.run("n2", "! quorate stats");
+    machines.interrupt_and_repeat("cluster start", "Wait for the cluster");
+    machines.await_health(&["n1", "n2"]);
+    machines.interrupt("cluster restart", "n2: runs quorate");
+    machines.await_health(&["n1", "n2"]);
+    machines.expect("cluster restart --yes", 0, &[]);
+
+    // The emulated reservations lie beside the name by which a disk is opened.
+    machines.run("n1", "ln -sf $PWD/wwid:naa.sdb.pr /dev/sdb.pr && quorate pr keys /dev/sdb | grep 'of cluster'");
+    machines.expect("cluster destroy --yes", 2, &["name the cluster"]);
+    machines.expect("cluster destroy shop --yes", 1, &["is called my-cluster"]);
+    machines.interrupt_and_repeat("cluster destroy my-cluster", "Make sure that no agent runs");
+    assert!(machines.run("n1", "quorate pr keys /dev/sdb").contains("NO reg"));
+    assert_eq!((machines.file("n1"), machines.file("n2")), (None, None));
+}
