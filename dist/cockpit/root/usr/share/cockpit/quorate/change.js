@@ -54,7 +54,7 @@ const LIVE = {
     },
 };
 
-const OUTAGE = "On every node, unmount the shared file systems and run `quorate leave --now`. "
+const OUTAGE = "Run `quorate cluster stop`. "
     + "Then choose “Continue setup” here, and let it reboot the machines.";
 
 const AT_BOOT = {

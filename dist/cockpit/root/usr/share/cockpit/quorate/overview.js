@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { move, request } from "./requests.js";
-import { lockspaces, quorumDisk, reservations } from "./storage.js";
+import { fileSystems, lockspaces, quorumDisk, reservations } from "./storage.js";
 import { timeline } from "./timeline.js";
 import { capital, card, count, hint, notice, rowButton, duration, state, table } from "./widgets.js";
 
@@ -43,8 +43,8 @@ function redundancy({ status, nodes }) {
     }
     // An agent keeps running through a package upgrade, so it can be older than this page.
     if (status.may_fail === undefined) return verdict("Redundancy", "idle", "Unknown", details);
-    const words = status.may_fail ? `${count(status.may_fail, missing.length ? "more node" : "node")} may fail`
-        : "No node may fail";
+    const words = status.may_fail ? `Can survive ${count(status.may_fail, "node failure")}`
+        : "Cannot survive a node failure";
     return verdict("Redundancy", status.may_fail && !missing.length ? "good" : "warn", words, details);
 }
 
@@ -57,7 +57,7 @@ export const health = ({ status }) => status.health && h("p",
 function reasons({ health }) {
     const counted = health?.reasons.filter(reason => !reason.pending) ?? [];
     return counted.length > 0 && notice(HEALTH_TONES[health.state], `The cluster is ${health.state}`,
-        counted.map(reason => h("p", `${reason.text}.`)));
+        counted.map(reason => [h("p", `${reason.text}. [${reason.kind}]`), hint(reason.next_step)]));
 }
 
 export const alarms = ({ status }) => [
@@ -123,6 +123,7 @@ const servicesCard = (cluster, admin) => card("Services", null, table(["Name", "
 export const overview = (cluster, admin) => [
     h("div.thirds", storage(cluster), quorum(cluster), redundancy(cluster)),
     h("div.halves", nodesCard(cluster, admin), servicesCard(cluster, admin)),
+    fileSystems(cluster, admin),
     timeline(cluster),
     h("div.thirds", quorumDisk(cluster), reservations(cluster), lockspaces(cluster)),
 ];

@@ -1,9 +1,11 @@
-// Runs `quorate setup --json`, and shows its plan and its progress.
+// Runs `quorate setup --json` or another command that has a plan, and shows the plan and its progress.
 
 import { EXIT, quorate } from "./command.js";
 import { Dialog } from "./dialog.js";
 import { fill, h } from "./dom.js";
 import { capital, field, hint, input, notice, select, state } from "./widgets.js";
+
+const SETUP = ["setup"];
 
 function parse(line) {
     try {
@@ -14,7 +16,7 @@ function parse(line) {
 }
 
 /** Resolves to `ok`, `all(type)` for the reported objects, and `failure`: the reasons if it is not ok. */
-async function setup(words, onReport) {
+async function setup(command, words, onReport) {
     const reports = [];
     let partial = "";
     const onOutput = text => {
@@ -25,13 +27,13 @@ async function setup(words, onReport) {
             onReport?.(report);
         }
     };
-    const { code, error } = await quorate(["setup", "--json", ...words], { onOutput });
+    const { code, error } = await quorate([...command, "--json", ...words], { onOutput });
     const all = type => reports.filter(report => report.type === type);
     const reasons = [...all("problem").filter(problem => problem.fatal), ...all("other")];
     return { ok: code === EXIT.ok, all, failure: new Error(reasons.map(reason => reason.text).join("\n") || error) };
 }
 
-export const dryRun = words => setup(["--dry-run", ...words]);
+export const dryRun = (words, command = SETUP) => setup(command, ["--dry-run", ...words]);
 
 const warnings = all => all("problem").map(problem => h("p", problem.text));
 
@@ -39,6 +41,7 @@ function plan({ all }) {
     const file = all("done")[0]?.configuration;
     return [
         all("problem").length > 0 && notice("warn", "Warning", warnings(all)),
+        all("downtime").length > 0 && notice("warn", "Downtime", all("downtime").map(it => h("p", it.text))),
         h("ol.plan", all("plan").map(step => h("li", capital(step.text), hint(`On ${step.machines.join(", ")}`)))),
         h("details", h("summary", "Commands"),
             h("pre.output", all("plan").map(step => `# Step ${step.step}\n${step.command}\n\n`))),
@@ -47,9 +50,9 @@ function plan({ all }) {
 }
 
 /** Carries out the plan, with a line in `log` for each step. Returns a notice, or throws. */
-export async function carryOut(words, log, closingWords) {
+export async function carryOut(words, log, closingWords, command = SETUP) {
     const lines = [];
-    const result = await setup(["--yes", ...words], report => {
+    const result = await setup(command, ["--yes", ...words], report => {
         if (report.type !== "step") return;
         lines[report.step] ??= log.appendChild(h("p"));
         const tone = { done: "good", failed: "bad" }[report.state] ?? "idle";
@@ -62,11 +65,11 @@ export async function carryOut(words, log, closingWords) {
 }
 
 /** Shows the plan for these arguments, and carries it out if the user agrees. */
-export async function offer(dialog, words, label, { above, ...options }) {
-    const found = await dryRun(words);
+export async function offer(dialog, words, label, { above, command, ...options }) {
+    const found = await dryRun(words, command);
     if (!found.ok) throw found.failure;
     if (!found.all("plan").length) return dialog.tell(notice("idle", found.all("done")[0].text, warnings(found.all)));
-    const work = () => dialog.work(log => carryOut(words, log));
+    const work = () => dialog.work(log => carryOut(words, log, undefined, command));
     dialog.ask([above, plan(found)], label, work, options);
 }
 
@@ -86,6 +89,24 @@ export function addNode() {
     const dialog = new Dialog("Add a node");
     const host = input("", { required: true, placeholder: "[user@]host" });
     const help = "Root on this node must reach it with ssh and without a password, and it must see the shared disks.";
-    const next = back => offer(dialog, ["--", host.value.trim()], "Add node", { back });
-    dialog.ask(field("Machine", host, help), "Show the plan", next);
+    const remount = input("", { type: "checkbox" });
+    const words = () => [...remount.checked ? ["--remount"] : [], "--", host.value.trim()];
+    const next = back => offer(dialog, words(), "Add node", { back, command: ["node", "add"] });
+    dialog.ask([
+        field("Machine", host, help),
+        field("Let the other nodes mount again", remount, "This is necessary only if a GFS2 has no spare journal."),
+    ], "Show the plan", next);
+}
+
+export function growFileSystem(directory) {
+    const dialog = new Dialog(`Grow ${directory}`);
+    const size = input("", { placeholder: "50G" });
+    const disk = input("", { placeholder: "data2" });
+    const option = (name, { value }) => value.trim() ? [name, value.trim()] : [];
+    const words = () => [...option("--size", size), ...option("--disk", disk), "--", directory];
+    const next = back => offer(dialog, words(), "Grow", { back, command: ["fs", "grow"] });
+    dialog.ask([
+        field("New size", size, "Optional. Without a size, the file system takes all free space."),
+        field("Further disk", disk, "Optional. An empty data disk for its volume group."),
+    ], "Show the plan", next);
 }

@@ -1,7 +1,8 @@
 // The cards about disks and file systems.
 
 import { h } from "./dom.js";
-import { capital, card, facts, hint, state } from "./widgets.js";
+import { growFileSystem } from "./setup.js";
+import { capital, card, facts, hint, rowButton, state, table } from "./widgets.js";
 
 const item = (name, status, ...details) => h("div.item", h("div.spread", h("h3", name), status), details);
 
@@ -29,7 +30,8 @@ export function reservations({ keys, reservation, status, name }) {
     const owner = (node, key) => node ? name(node) : `foreign key ${key}`;
     const disks = keys.disks.map((disk, index) => {
         const held = reservation.disks[index]?.reservation;
-        return item(disk.device, diskState(disk, held), hint(disk.refused ?? disk.error), facts({
+        return item(disk.name ?? disk.device, diskState(disk, held), hint(disk.refused ?? disk.error), facts({
+            Device: disk.device,
             Holder: held ? owner(held.holder, held.key) : "None",
             Keys: disk.keys.map(key => owner(key.node, key.key)).sort().join(", ") || "None",
         }));
@@ -37,14 +39,24 @@ export function reservations({ keys, reservation, status, name }) {
     return card("Reservations", null, disks, status.warnings.map(warning => hint(`${capital(warning)}.`)));
 }
 
-export function lockspaces({ lockspaces, status, name }) {
-    const items = [
-        ...status.mounts.map(mount => item(mount.directory,
-            state({ mounted: "good", failed: "bad" }[mount.state] ?? "warn", capital(mount.state)),
-            hint(mount.reason ?? `${mount.type} on ${mount.device}`))),
-        ...lockspaces.map(lockspace => item(`Lockspace ${lockspace.name}`,
-            state(lockspace.state === "running" ? "good" : "warn", capital(lockspace.state)),
-            hint(lockspace.waiting_for?.text), facts({ Members: lockspace.members.map(name).join(", ") }))),
+function mountState(mount) {
+    if (mount.blocked) return state("bad", "Blocked");
+    return state({ mounted: "good", failed: "bad" }[mount.state] ?? "warn", capital(mount.state));
+}
+
+export function fileSystems({ status, name }, admin) {
+    const row = mount => [
+        mount.directory, [mountState(mount), hint(mount.reason)], `${mount.type} on ${mount.device}`,
+        mount.mounted_on?.map(name).join(", ") || "Unknown",
+        admin && mount.type === "gfs2" && rowButton("Grow", mount.directory, () => growFileSystem(mount.directory)),
     ];
+    return card("File systems", null, table(["Directory", "State", "Device", "Mounted on", "Actions"],
+        status.mounts.map(row), "None. The command quorate fs create makes a GFS2 that all nodes mount."));
+}
+
+export function lockspaces({ lockspaces, name }) {
+    const items = lockspaces.map(lockspace => item(`Lockspace ${lockspace.name}`,
+        state(lockspace.state === "running" ? "good" : "warn", capital(lockspace.state)),
+        hint(lockspace.waiting_for?.text), facts({ Members: lockspace.members.map(name).join(", ") })));
     return card("Lockspaces", null, items.length ? items : hint("None. Each mounted GFS2 file system has one."));
 }
