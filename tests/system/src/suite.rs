@@ -81,6 +81,7 @@ const IN_VMS: &[(&str, Tier, &str)] = &[
     ("vm::web-server-on-gfs2", Subject, "web-server-on-gfs2 --suite bookworm"),
     ("vm::operations", Subject, "operations --suite bookworm"),
     ("vm::networks", Subject, "networks --suite bookworm"),
+    ("vm::life", Subject, "life"),
     ("vm::growth", Subject, "growth"),
     ("vm::new-disk-on-nvmet", Subject, "new-disk --target nvmet"),
     ("vm::own-card", Subject, "own-card"),

@@ -74,6 +74,11 @@ pub const SUBJECTS: &[Subject] = &[
         tests: "vm::setup vm::formed vm::web-server vm::operations vm::kvm-hosts vm::nfs",
     },
     Subject {
+        name: "commands",
+        paths: "src/cli/manage/ src/cli/setup/ src/cli/rolling tests/system/src/vm/life/",
+        tests: "vm::life",
+    },
+    Subject {
         name: "packages",
         paths: "dist/debian/ dist/quorate.spec xtask/src/package/ src/agent/host/ src/agent/net/cards src/drv/net/ \
                 src/cli/child src/cli/system tests/system/src/containers tests/system/src/vm/debian \

@@ -11,6 +11,7 @@ mod history;
 mod input;
 mod late_write;
 mod ledger;
+mod life;
 mod lio;
 pub mod locks;
 mod long_run;
@@ -195,6 +196,12 @@ pub const SCENARIOS: &[Scenario] = &[
         run: |run, story| setup::run(run, story, setup::first_cluster),
     },
     Scenario {
+        name: "life",
+        what: "from setup to destroy on two paths, with one command for each task",
+        trials: Vec::new,
+        run: life::run,
+    },
+    Scenario {
         name: "setup-mistakes",
         what: "typical mistakes on that way",
         trials: Vec::new,
@@ -300,7 +307,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "check-disk",
-        what: "the verdict of `quorate check-disk` on the target",
+        what: "the verdict of `quorate disk test` on the target",
         trials: Vec::new,
         run: check_disk::run,
     },

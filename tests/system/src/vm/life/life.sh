@@ -1,0 +1,95 @@
+#!/bin/sh
+# The applications and the judges of life.txt: `life FUNCTION ARGUMENT...`.
+set -e
+
+# Gives the machine its name, its network and two paths to the target.
+prepare() {
+	lab name
+	lab by_ifupdown plain
+	ifup -a
+	lab iscsi automatic
+	read -r portal target </sys/class/dmi/id/product_serial
+	iscsiadm -m iface -I second -o new
+	iscsiadm -m iface -I second -o update -n iface.initiatorname -v "iqn.2016-01.test.quorate:$(hostname)-second"
+	iscsiadm -m node -T "$target" -p "$portal,1" -I second -o new
+	iscsiadm -m node -o update -n node.startup -v automatic
+	iscsiadm -m node -I second --login
+	udevadm wait /dev/sdb
+	touch /run/same-boot
+}
+
+# Starts a writer for /$1. No mount wants the unit, so only the command that has stopped it brings it back.
+load() {
+	printf '%s\n' [Unit] "RequiresMountsFor=/$1" [Service] "WorkingDirectory=/$1" "ExecStart=life write $1" \
+		>"/etc/systemd/system/writer-$1.service"
+	systemctl start "writer-$1"
+}
+
+# Appends to one file with the other nodes, and notes each record that was synced.
+write() {
+	while sleep 1; do
+		record="$(hostname) $(date +%s.%N)"
+		{ flock 1 && echo "$record"; } >>log
+		sync log
+		echo "$record" >>"/root/synced-$1"
+	done
+}
+
+# Succeeds if /$1/log has every record of the file $2.
+has_all() {
+	cp "$2" /run/synced
+	[ -s /run/synced ]
+	grep -avxFf "/$1/log" /run/synced || [ $? != 1 ] || return 0
+	echo "LOST RECORDS of $1"
+	return 1
+}
+
+# Succeeds if the machine was never reset, is healthy, and its writers work and have lost nothing.
+well() {
+	[ -e /run/same-boot ]
+	quorate check
+	for name; do
+		before=$(wc -l <"/root/synced-$name")
+		sleep 3
+		[ "$(wc -l <"/root/synced-$name")" -gt "$before" ]
+		has_all "$name" "/root/synced-$name"
+	done
+}
+
+# Runs a command until it has printed $1, and then hangs up as a lost connection does.
+interrupt() {
+	text=$1 && shift
+	: >/run/interrupted
+	setsid "$@" >/run/interrupted 2>&1 </dev/null &
+	until grep -q "$text" /run/interrupted; do
+		kill -0 $! || { cat /run/interrupted; return 1; }
+		sleep 0.2
+	done
+	kill -s HUP -- -$!
+	cat /run/interrupted
+}
+
+# Succeeds if the command is refused with the text $1.
+refused() {
+	text=$1 && shift
+	"$@" >/run/refused 2>&1 && code=0 || code=$?
+	cat /run/refused
+	[ $code = 1 ]
+	tr -s ' \n' ' ' </run/refused | grep -q "$text"
+}
+
+# Succeeds if the command finds its goal reached.
+reached() {
+	"$@" >/run/reached
+	cat /run/reached
+	! grep -q ^Plan: /run/reached
+}
+
+# Makes /run/next.deb, which is the package with the next version in its binary and its description.
+next_package() {
+	dpkg-deb -R /opt/*.deb /run/next
+	sed -i 's/0\.2\.0\([-~]dev\)/0.2.1\1/g' /run/next/DEBIAN/control /run/next/usr/sbin/quorate
+	dpkg-deb -Znone -b /run/next /run/next.deb
+}
+
+"$@"
