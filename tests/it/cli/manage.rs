@@ -87,6 +87,15 @@ fn a_command_applies_no_other_change_and_runs_alone() {
 }
 
 #[test]
+fn a_configuration_that_arrives_in_part_is_not_written() {
+    let Some(machines) = Machines::new("a_configuration_that_arrives_in_part") else { return };
+    let login = "case $1 in *cluster.new*) head -c 200 | sh -c \"$1\"; exit ;; esac";
+    fs::write(machines.0.0.join("n2/login"), login).unwrap();
+    machines.expect("setup n2 --no-file-system --start later --yes", 1, &["The input is not complete"]);
+    assert_eq!(machines.file("n2"), None);
+}
+
+#[test]
 fn a_disk_is_added_and_removed() {
     let Some(Running { machines, .. }) = &running("a_disk_is_added_and_removed") else { return };
     machines.attach();
