@@ -10,6 +10,7 @@ use crate::cli::config::INSTALLED;
 use crate::cli::remote::quote;
 use crate::cli::setup::report::UNCHANGED;
 use crate::cli::setup::survey::{fields, names};
+use crate::cli::setup::volumes::USE_LVMLOCKD;
 use crate::cli::setup::{Action, Plan, SOURCE, Survey};
 use crate::cli::term::prompt;
 use crate::config::Cluster;
@@ -225,8 +226,10 @@ pub(super) fn destroy(machines: &[Survey], cluster: &Cluster, plan: &mut Plan) {
     // Nothing may activate them at a boot: each machine would do that.
     for [group, ..] in own.all("volume-group").into_iter().map(fields::<3>).filter(|[.., locks]| *locks == "dlm") {
         if cluster.data.iter().any(|disk| own.group_of(&disk.device) == Some(group)) {
+            // LVM changes a lock type only with that setting, which the machine has just forgotten.
             let command = format!(
-                "vgchange --yes --lock-type none --lock-opt force {0}\nvgchange --setautoactivation n {0}",
+                "vgchange --config {USE_LVMLOCKD} --yes --lock-type none --lock-opt force {0}\n\
+                 vgchange --setautoactivation n {0}",
                 quote(group)
             );
             plan.on(0, &format!("Let the volume group {group} work without a cluster"), Action::Finish, command);
