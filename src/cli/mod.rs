@@ -233,7 +233,7 @@ fn print_help(help: &str) {
     }
 }
 
-/// What users of pcs type, and the answer. By spelling alone, "cluster setup" would suggest "cluster stop".
+/// Commands that users of pcs try, each with a suggestion. By spelling, "cluster setup" would suggest "cluster stop".
 const GUESSES: [(&str, &str); 13] = [
     ("cluster setup, cluster sync", "did you mean `quorate setup`"),
     ("cluster status, quorum", "did you mean `quorate status`"),
@@ -280,10 +280,12 @@ pub fn unknown_command(args: &[&str]) -> Option<String> {
         [group, word, ..] if !subcommands(group).is_empty() => unknown(word, &format!("{group} "), &subcommands(group)),
         [word, ..] => {
             let by_old_name = nearest(word, words::ALIASES.iter().map(|alias| alias.old)).and_then(words::of_old);
-            match by_old_name.filter(|_| nearest(word, commands()).is_none()) {
-                Some(it) => Some(format!("There is no command `{word}`; did you mean `{} {}`?", it.noun, it.verb)),
-                None => unknown(word, "", &commands().collect::<Vec<_>>()),
+            if nearest(word, commands()).is_none()
+                && let Some(alias) = by_old_name
+            {
+                return Some(format!("There is no command `{word}`; did you mean `{} {}`?", alias.noun, alias.verb));
             }
+            unknown(word, "", &commands().collect::<Vec<_>>())
         }
         [] => None,
     }

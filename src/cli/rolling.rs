@@ -149,7 +149,9 @@ impl<'a> Round<'a> {
             if let Some(why) = self.trouble(turn, status) {
                 return Err(format!("{name} says that {why}; see `quorate status` there"));
             }
-            if let Some(why) = status.needs_reboot.as_ref().filter(|_| !self.task.reboots) {
+            if !self.task.reboots
+                && let Some(why) = &status.needs_reboot
+            {
                 return Err(format!("{name} cannot join again without a reboot, because {why}"));
             }
             for mount in block_on(machine.run(MOUNTS, ANSWER_S))?.lines() {

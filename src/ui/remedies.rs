@@ -1,4 +1,4 @@
-//! What to do about each reason for bad health: the step that `status` shows, and the text of `explain`.
+//! The remedy for each reason for bad health: the step that `status` shows, and the text of `explain`.
 
 use core::fmt::{self, Write};
 
@@ -22,7 +22,7 @@ pub fn explain(trouble: Trouble, out: &mut dyn Write) -> fmt::Result {
     let (id, health, meaning) = (trouble.as_str(), trouble.severity().verdict(), trouble.meaning());
     let out = &mut Wrap::new(out, 0);
     writeln!(out, "{id} (health: {health}): {meaning}\n\n{background}\n")?;
-    writeln!(out, "What to do: {next_step}\nMore: /usr/share/doc/quorate/guide/{page}")
+    writeln!(out, "Next step: {next_step}\nMore: /usr/share/doc/quorate/guide/{page}")
 }
 
 /// Writes all ids with their meanings.

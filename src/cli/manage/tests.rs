@@ -29,7 +29,7 @@ struct World {
 /// Two members. `facts` have priority on the machine with this index; `-WORDS` removes those that begin so.
 fn world(at: usize, facts: &str, more_of_file: &str) -> World {
     let machine = |(index, host): (usize, &str)| {
-        let changes: Vec<&str> = facts.split("; ").filter(|_| index == at).collect();
+        let changes: Vec<&str> = if index == at { facts.split("; ").collect() } else { Vec::new() };
         let is_kept =
             |line: &&str| !changes.iter().any(|it| it.strip_prefix('-').is_some_and(|it| line.starts_with(it)));
         let lines: Vec<&str> = changes.iter().copied().chain(MEMBER.lines().filter(is_kept)).collect();

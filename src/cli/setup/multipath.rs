@@ -80,9 +80,11 @@ pub(super) fn set_wait(machines: &[Survey], machine: &Survey, cluster: &Cluster,
     if ids.iter().eq(machine.all("waits-for")) {
         return String::new();
     }
-    let Some(wait_s) = wait_s.filter(|_| !ids.is_empty()) else {
-        return format!("rm -f {SETTINGS}\nmultipathd reconfigure\n");
-    };
+    let remove = format!("rm -f {SETTINGS}\nmultipathd reconfigure\n");
+    if ids.is_empty() {
+        return remove;
+    }
+    let Some(wait_s) = wait_s else { return remove };
     let entry = |id| format!("  multipath {{\n    wwid {id}\n    no_path_retry {}\n  }}\n", wait_s / POLL_S);
     let entries: String = ids.iter().map(entry).collect();
     put(SETTINGS, &format!("# Written by `quorate setup`.\nmultipaths {{\n{entries}}}\n")) + "multipathd reconfigure\n"

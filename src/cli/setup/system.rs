@@ -53,7 +53,7 @@ pub(in crate::cli) fn require(
         plan.refuse(format!("{program} is missing on {names}, as are apt, dnf and zypper. Install it."));
     }
     plan.on_each(machines, &format!("Install {package}"), Action::Run, &|machine| {
-        install(machine, package).filter(|_| needs(machine))
+        if needs(machine) { install(machine, package) } else { None }
     });
 }
 
