@@ -61,18 +61,25 @@ pub struct Released {
     ticket: u64,
     /// A write lock that has taken all the bytes. Only its owner's other requests can still be granted.
     taken_by: Option<Plock>,
+    /// The first and last byte that the grants of this search have released in turn. They get one search together.
+    next: Option<(u64, u64)>,
 }
 
 impl Released {
     /// Any byte of this file may have been released.
     pub const fn all(file: FileId) -> Released {
-        Released { file, start: 0, end: u64::MAX, ticket: 0, taken_by: None }
+        Released { file, start: 0, end: u64::MAX, ticket: 0, taken_by: None, next: None }
     }
 
     /// A new search, in a range that covers both.
     fn with(self, other: Option<Released>) -> Released {
         let Released { start, end, .. } = other.unwrap_or(self);
         Released { start: start.min(self.start), end: end.max(self.end), ..Released::all(self.file) }
+    }
+
+    /// The search that follows this one.
+    fn following(&self) -> Option<Released> {
+        self.next.map(|(start, end)| Released { start, end, ..Released::all(self.file) })
     }
 }
 
@@ -208,11 +215,10 @@ impl<M: Memory> Table<M> {
         if self.waiters.count() == 0 {
             return None;
         }
-        let is_free = |waiter: &Waiter| waiter.lock.start <= released.end && self.conflict(&waiter.lock).is_none();
-        let waiter = match &released.taken_by {
-            Some(lock) => self.waiters.siblings(lock).find(is_free),
-            None => self.waiters.of_file(released.file, released.ticket, released.start).find(is_free),
-        }?;
+        let waiter = self.first_free(released).or_else(|| {
+            *released = released.following()?;
+            self.first_free(released)
+        })?;
         let Waiter { lock, ticket, .. } = waiter;
         self.waiters.remove(&waiter);
         released.ticket = ticket;
@@ -220,9 +226,18 @@ impl<M: Memory> Table<M> {
             released.taken_by = Some(lock);
         }
         if let Some(more) = self.lock(&lock) {
-            *released = released.with(Some(more));
+            let Released { start, end, .. } = more.with(released.following());
+            released.next = Some((start, end));
         }
         Some(lock)
+    }
+
+    fn first_free(&self, released: &Released) -> Option<Waiter> {
+        let is_free = |waiter: &Waiter| waiter.lock.start <= released.end && self.conflict(&waiter.lock).is_none();
+        match &released.taken_by {
+            Some(lock) => self.waiters.siblings(lock).find(is_free),
+            None => self.waiters.of_file(released.file, released.ticket, released.start).find(is_free),
+        }
     }
 
     /// Removes a node's locks and waiters in a file.

@@ -192,3 +192,20 @@ fn random_requests_have_the_results_of_a_local_file() {
     }
     assert!(trial.woken > 20 && delegated > 0, "{} woken, {delegated} times delegated", trial.woken);
 }
+
+/// A new search after each such grant would take a time that grows with the square of the number of waiters.
+#[test]
+fn waiters_that_give_up_write_locks_share_one_further_search() {
+    let mut nodes = Nodes::<Mappings>::new(1, LOCKS);
+    let reads = |owner: u64, start: u64, end: u64| Plock { exclusive: false, end, ..byte(1, owner, 1, start) };
+    // Owner 1 has byte 1, and its neighbours 2 and 3 have the bytes 0 and 2.
+    for (owner, offset) in [(1, 1), (2, 0), (3, 2)] {
+        nodes.ask(TRIES, &byte(1, owner, 1, offset));
+    }
+    for lock in [reads(4, 0, 0), reads(2, 0, 1), reads(3, 1, 2)] {
+        assert_eq!(nodes.ask(WAITS, &lock), []);
+    }
+    let answers = nodes.ask(PlockRequest::Unlock, &byte(1, 1, 1, 1));
+    let granted: Vec<u64> = answers.iter().filter(|it| it.0 == WAITS).map(|(_, lock, _)| lock.owner).collect();
+    assert_eq!(granted, [2, 3, 4]);
+}
