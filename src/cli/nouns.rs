@@ -2,9 +2,8 @@
 
 use argh::{ArgsInfo, FromArgs};
 
-use super::control::membership::{
-    AdmitCommand, ConfirmOffCommand, ExpectPauseCommand, FenceCommand, GiveUpCommand, LeaveCommand, ReplaceSlotCommand,
-};
+use super::control::membership::{ExpectPauseCommand, FenceCommand, GiveUpCommand, LeaveCommand};
+use super::control::overrides::{AdmitCommand, ConfirmOffCommand, ReplaceSlotCommand};
 use super::control::service::{DrainCommand, UndrainCommand};
 use super::control::show::{
     FencesCommand, FileSystemsCommand, HeuristicsCommand, KeysCommand, LockspacesCommand, NodesCommand, PlocksCommand,

@@ -104,7 +104,7 @@ impl Display for Pending<'_> {
             (.., Some(node)) => write!(
                 f,
                 "{} was evicted, and may still register there. Boot that machine, or make sure that it is off and run \
-                 `quorate recover confirm-off {}` on the coordinator",
+                 `quorate recover confirm-off {}`",
                 WithNames(snapshot, node),
                 snapshot.short_name(node).as_str()
             ),

@@ -6,7 +6,7 @@ use std::time::Instant;
 use argh::{ArgsInfo, FromArgs};
 
 use crate::api::reply::Left;
-use crate::api::report::{self, Status};
+use crate::api::report::Status;
 use crate::api::{Client, Exit, Failure, Reply, socket};
 use crate::cli::term::{self, Wait, finish, print_text};
 use crate::drv::disk::claim::{self, Claim};
@@ -15,8 +15,6 @@ use crate::ui::request::{NodeName, Request, Word, pause_s};
 
 /// Default time to wait for a fence, in seconds.
 pub(in crate::cli) const FENCED_WITHIN_S: u64 = 40;
-/// Seconds for which `confirm-off` waits until this node leads.
-const TURN_WITHIN_S: u64 = 60;
 
 /// Evict and fence a member: the others remove its key from the data disks, and if it is running, it resets itself.
 /// Returns when it is proven fenced. Exit code 1: refused; 7: timed out.
@@ -39,56 +37,6 @@ pub struct FenceCommand {
     #[argh(option)]
     pub socket: Option<String>,
 }
-
-/// Defines a command that names a node, and asks first.
-macro_rules! about_node {
-    ($command:ident, $name:tt, $send:expr, $help:tt) => {
-        #[doc = $help]
-        #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
-        #[argh(subcommand, name = $name)]
-        pub struct $command {
-            /// the node, by name or id
-            #[argh(positional)]
-            pub node: String,
-            /// do not ask
-            #[argh(switch, short = 'y')]
-            pub yes: bool,
-            /// the agent's socket, if several run (default: the only one)
-            #[argh(option)]
-            pub socket: Option<String>,
-        }
-
-        impl $command {
-            /// Sends the request.
-            pub fn run(&self) -> Exit {
-                let agent = Client::new(self.socket.as_deref());
-                let sent = name(&self.node).and_then(|name| $send(agent, name, self.yes));
-                finish(concat!("quorate ", $name), sent)
-            }
-        }
-    };
-}
-
-about_node!(
-    ConfirmOffCommand,
-    "confirm-off",
-    confirm_off,
-    "DANGER: state that a node which cannot be fenced is off. If it is not, both sides write and the file system is \
-     destroyed. Exit code 1: refused; 7: this node has not become the coordinator within a minute."
-);
-about_node!(
-    ReplaceSlotCommand,
-    "replace-slot",
-    |agent, name, yes| send(agent, Request::ReplaceSlot(name), yes),
-    "DANGER: give up a node's damaged slot on the quorum disk. Do this only when `status` asks for it and all missing \
-     nodes are off; otherwise two clusters may form. Exit code 1: refused."
-);
-about_node!(
-    AdmitCommand,
-    "admit",
-    |agent, name, yes| send(agent, Request::Admit(name), yes),
-    "Admit a node at once that is kept out after repeated failures. Exit code 1: refused."
-);
 
 /// DANGER: go on without a data disk that is dead for all nodes. They delete its devices, and fences no longer cover
 /// it. Returns when the cluster has agreed on that. Exit code 1: refused, or the disk is back; 7: timed out.
@@ -311,7 +259,7 @@ impl LeaveCommand {
     }
 }
 
-fn name(text: &str) -> Result<NodeName, Failure> {
+pub(super) fn name(text: &str) -> Result<NodeName, Failure> {
     word(text).ok_or_else(|| (Exit::Usage, format!("`{text}` cannot be a node's name; `quorate node list` lists them")))
 }
 
@@ -338,37 +286,13 @@ fn prepare_restart(agent: Client<'_>, status: &Status) -> Result<Vec<Claim>, Fai
 }
 
 /// Sends the request, after the operator has confirmed it unless that `is_confirmed` already.
-fn send(agent: Client<'_>, request: Request, is_confirmed: bool) -> Result<Exit, Failure> {
+pub(super) fn send(agent: Client<'_>, request: Request, is_confirmed: bool) -> Result<Exit, Failure> {
     if !is_confirmed {
         show_consequences(agent, request)?;
         term::confirm()?;
     }
     eprint!("{}", submit(agent, request)?);
     Ok(Exit::Ok)
-}
-
-/// Only the coordinator takes this request. While a fence cannot be proven, the members lead by turns.
-fn confirm_off(agent: Client<'_>, node: NodeName, is_confirmed: bool) -> Result<Exit, Failure> {
-    let request = Request::ConfirmOff(node);
-    let is_awaited = || -> Result<bool, Failure> {
-        let is_named = |it: &report::Node| it.name == node.as_str() || node.as_str().parse() == Ok(it.id);
-        let is_victim = agent.report::<report::Nodes>()?.machines().any(|it| it.victim && is_named(it));
-        Ok(is_victim && agent.report::<Status>()?.phase.as_deref() == Some("committed"))
-    };
-    let in_turn = |step: &dyn Fn() -> Result<Exit, Failure>| {
-        let mut wait = Wait::new("quorate confirm-off", TURN_WITHIN_S);
-        loop {
-            match step() {
-                Err((Exit::No, why)) if is_awaited().unwrap_or(false) => wait.pause(&why)?,
-                result => return result,
-            }
-        }
-    };
-    if !is_confirmed {
-        in_turn(&|| show_consequences(agent, request))?;
-        term::confirm()?;
-    }
-    in_turn(&|| send(agent, request, true))
 }
 
 /// Prints what the request would do. Fails if the agent would refuse it.
