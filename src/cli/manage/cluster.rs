@@ -48,8 +48,7 @@ impl StopCluster {
     pub fn run(&self) -> Exit {
         self.options().run("quorate cluster stop", || {
             let mut session = Session::open(self.options(), &[], ("", quiesce::FACTS))?;
-            quiesce::refuse_frozen(&session.hosts.surveys, &|_| true, &mut session.plan);
-            stop(&session.hosts.surveys, &session.cluster, &mut session.plan);
+            pause(&session.hosts.surveys, &session.cluster, &mut session.plan);
             session.carry_out()?;
             Ok("The cluster is stopped. `quorate cluster start` starts it again. A reboot or `quorate setup` also \
                 starts the agent of a node."
@@ -58,8 +57,14 @@ impl StopCluster {
     }
 }
 
+/// Adds the steps that stop a cluster which is to start again.
+pub(super) fn pause(machines: &[Survey], cluster: &Cluster, plan: &mut Plan) {
+    quiesce::refuse_frozen(machines, &|_| true, plan);
+    stop(machines, cluster, plan);
+}
+
 /// Adds the steps that stop a cluster. An unmount needs quorum, so no node leaves before all have unmounted.
-pub(super) fn stop(machines: &[Survey], cluster: &Cluster, plan: &mut Plan) {
+fn stop(machines: &[Survey], cluster: &Cluster, plan: &mut Plan) {
     let services: Vec<_> = cluster.services.iter().collect();
     let quiesce = Quiesce { directories: None, services: &services };
     let has_mounts =

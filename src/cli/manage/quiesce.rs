@@ -34,7 +34,7 @@ impl Quiesce<'_> {
         self.services.iter().flat_map(Service::kinds).any(|kind| matches!(kind, Kind::Unit(own) if own == unit))
     }
 
-    /// Refuses if a process would still use a file system after its units and services have stopped.
+    /// Refuses if a process or the kernel would still use a file system after its units and services have stopped.
     pub fn refuse_users(&self, machine: &Survey, plan: &mut Plan) {
         let dependents: Vec<&str> = self.facts(machine, "dependent").iter().map(|it| fields::<2>(it.1)[0]).collect();
         let is_stopped = |cgroup: &str| {
@@ -49,6 +49,16 @@ impl Quiesce<'_> {
                 users.push(format!("process {pid} ({name}) uses {directory}"));
             }
         }
+        // A script may have made the export or the loop device, and would take it back.
+        let is_script = |kind: Kind| matches!(kind, Kind::Agent { .. } | Kind::Program(_));
+        if !self.services.iter().flat_map(Service::kinds).any(is_script) {
+            for (directory, rest) in self.facts(machine, "holder") {
+                let [unit, holder] = fields(rest);
+                if !dependents.contains(&unit) && !self.is_of_a_service(unit) {
+                    users.push(format!("{holder} uses {directory}"));
+                }
+            }
+        }
         if users.is_empty() {
             return;
         }
@@ -56,7 +66,7 @@ impl Quiesce<'_> {
             if users.len() > NAMED_MAX { format!(", and {} more", users.len() - NAMED_MAX) } else { String::new() };
         users.truncate(NAMED_MAX);
         plan.refuse(format!(
-            "On {}, {}{more}. End those programs, or give their units RequiresMountsFor=.",
+            "On {}, {}{more}. End that use, or give the unit of the program RequiresMountsFor=.",
             machine.name(),
             users.join(", ")
         ));

@@ -181,7 +181,7 @@ fn a_check_starts_the_services_that_any_node_has_noted() {
 
 #[test]
 fn the_user_of_a_busy_mount_is_named_and_not_killed() {
-    let commands = |world: &World| [world.check(Fsck::Read), world.with(cluster::stop), world.with(cluster::destroy)];
+    let commands = |world: &World| [world.check(Fsck::Read), world.with(cluster::pause), world.with(cluster::destroy)];
     let user = "user /storage 77 /system.slice/backup.service tar";
     commands(&world(1, user, "")).into_iter().for_each(|it| refused(it, "On n2, process 77 (tar) uses /storage"));
     for plan in commands(&world(1, &format!("{user}; dependent /storage backup.service active"), "")) {
@@ -189,6 +189,35 @@ fn the_user_of_a_busy_mount_is_named_and_not_killed() {
         assert!(plan.downtime.concat().contains("backup.service"));
         assert!(["kill", "fuser", "umount -l", "--lazy", "reboot"].iter().all(|word| find(&plan, word).is_none()));
     }
+}
+
+#[test]
+fn a_holder_in_the_kernel_is_named_unless_something_ends_it() {
+    let stop = |facts: &str, more_of_file: &str| world(1, facts, more_of_file).with(cluster::pause);
+    refused(
+        stop("holder /storage - the loop device /dev/loop3", ""),
+        "On n2, the loop device /dev/loop3 uses /storage",
+    );
+    let export = "holder /storage nfs-server.service an NFS export";
+    refused(stop(export, ""), "On n2, an NFS export uses /storage");
+    stop(&format!("{export}; dependent /storage nfs-server.service active"), "").unwrap();
+    for resource in ["kind = 'unit', unit = 'nfs-server.service'", "kind = 'agent', agent = 'heartbeat:exportfs'"] {
+        stop(export, &format!("[[service]]\nname = 'nfs'\nresource = [{{ {resource} }}]")).unwrap();
+    }
+}
+
+#[test]
+fn nothing_stops_a_frozen_service() {
+    let service = "[[service]]\nname = 'db'\nresource = [{ kind = 'requires', directory = '/storage' }]";
+    let db = |frozen: bool| {
+        let report = format!(r#"services {{"services":[{{"name":"db","enabled":true,"frozen":{frozen}}}]}}"#);
+        world(0, &report, service)
+    };
+    for plan in [db(true).check(Fsck::Read), db(true).with(cluster::pause)] {
+        refused(plan, "Service db is frozen");
+    }
+    assert!(find(&db(false).check(Fsck::Read).unwrap(), "service stop db").is_some());
+    db(true).with(cluster::destroy).unwrap();
 }
 
 #[test]
@@ -202,7 +231,9 @@ fn no_node_leaves_before_all_have_unmounted_and_the_reservations_outlast_them() 
     let erasers = ["wipefs", "mkfs", "lvremove", "vgremove", "qdisk format", "confirm-off", "replace-slot", "give-up"];
     assert!(erasers.iter().all(|word| find(&plan, word).is_none()));
     refused(world(0, "foreign-keys data2", "").with(cluster::destroy), "data2 has a key of another cluster");
-    refused(world(1, "-active", "").with(cluster::stop), "n2 cannot unmount");
+    let newer = r#"agent {"cluster":"shop","active":{"version":2,"digest":0}}"#;
+    refused(world(1, newer, "").with(cluster::destroy), "change of the configuration is not complete");
+    refused(world(1, "-active", "").with(cluster::pause), "n2 cannot unmount");
 }
 
 #[test]

@@ -40,4 +40,16 @@ dependents() {
 			cgroup=$(sed -n 's/^0:://p' "/proc/$pid/cgroup") && name=$(cat "/proc/$pid/comm") || continue
 			fact "user $field $pid ${cgroup:-/} $name"
 		done
+	# The kernel holds files too. Each of these facts names the unit whose stop ends that.
+	for loop in /sys/block/loop*/loop; do
+		case $(cat "$loop/backing_file") in "$directory"/*) ;; *) continue ;; esac
+		device=/dev/$(basename "${loop%/loop}") unit=-
+		if grep -qx 1 "$loop/autoclear" && at=$(findmnt -nfo TARGET -S "$device"); then
+			unit=$(systemd-escape --path --suffix=mount "$at")
+		fi
+		fact "holder $field $unit the loop device $device"
+	done
+	if grep -qv '^0$' /proc/fs/nfsd/threads && cut -f 1 /var/lib/nfs/etab | sed 's|.*| &/|' | grep -qF " $field/"; then
+		fact "holder $field nfs-server.service an NFS export"
+	fi
 done

@@ -2,9 +2,13 @@
 //! Each command is interrupted and repeated. File systems need a kernel: the scenario `life` has those.
 
 use std::fs;
+use std::process::Command;
+
+use quorate::api::report::CommittedView;
 
 use super::setup::{Machines, Running};
-use crate::support::process::wait_until;
+use crate::support::process::{Agent, wait_until};
+use crate::support::text::unwrapped;
 
 /// Stops and starts the agent, whose loop waits for /etc/start.
 const SYSTEMCTL: &str = r#"runs() { quorate stats >/dev/null 2>&1; }
@@ -95,6 +99,17 @@ fn a_configuration_that_arrives_in_part_is_not_written() {
     assert_eq!(machines.file("n2"), None);
 }
 
+/// fsck.gfs2 and mkfs have signal handlers of their own, so it is not enough that the shell ignores a signal.
+#[test]
+fn a_step_that_must_finish_does_not_see_the_signals_of_the_terminal() {
+    let Some(machines) = Machines::new("a_step_that_must_finish") else { return };
+    let session = "cut -d ' ' -f 6 /proc/$$/stat";
+    machines.stand_in("mkfs.ext4", &format!("{session} >/etc/session; false"));
+    let setup = "quorate setup n2 --service web:/srv/web --no-lvm --start later --yes";
+    let sessions = machines.run("n1", &format!("! {setup} >&2 && {session} && cat /etc/session"));
+    assert!(matches!(sessions.lines().collect::<Vec<_>>()[..], [own, step] if own != step), "{sessions}");
+}
+
 #[test]
 fn a_disk_is_added_and_removed() {
     let Some(Running { machines, .. }) = &running("a_disk_is_added_and_removed") else { return };
@@ -153,4 +168,49 @@ fn a_cluster_stops_starts_restarts_and_is_destroyed() {
     machines.interrupt_and_repeat("cluster destroy my-cluster", "Make sure that no agent runs");
     assert!(machines.run("n1", "quorate pr keys /dev/sdb").contains("NO reg"));
     assert_eq!((machines.file("n1"), machines.file("n2")), (None, None));
+}
+
+#[test]
+fn a_request_for_the_coordinator_is_taken_there() {
+    let Some(Running { machines, .. }) = &running("a_request_for_the_coordinator") else { return };
+    let view: CommittedView = serde_json::from_str(&machines.run("n1", "quorate cluster view --json")).unwrap();
+    let (leader, member) = if view.view.unwrap().coordinator == Some(1) { ("n1", "n2") } else { ("n2", "n1") };
+    let ask = |command: &str, code: u8| machines.run(member, &format!("quorate {command} 2>&1; [ $? = {code} ]"));
+    let log_in = |script: &str| fs::write(machines.0.0.join(leader).join("login"), script).unwrap();
+    for command in ["node admit", "recover confirm-off"] {
+        // The member would name the coordinator.
+        log_in("");
+        let said = ask(&format!("{command} {member} --yes"), 1);
+        assert!(said.contains(&format!("Asking the coordinator, {leader}.")) && !said.contains("run it on"), "{said}");
+        log_in("echo No route to host >&2; exit 255");
+        assert!(unwrapped(&ask(&format!("{command} {member} --yes"), 1)).contains(&format!("run it on {leader}")));
+    }
+    // Without a terminal nobody confirms, so the coordinator may get only the question.
+    log_in("case $1 in *confirm-off*) set -- \"$(printf %s \"$1\" | sed 's/; quorate confirm-off/; echo/')\" ;; esac");
+    let said = ask(&format!("recover confirm-off {member}"), 2);
+    assert!(said.contains("--here --dry-run") && !said.contains("--here --yes"), "{said}");
+    assert!(ask(&format!("recover confirm-off {member} --yes"), 0).contains("--here --yes"));
+}
+
+#[test]
+fn a_new_node_gets_no_mount_that_would_hide_its_files() {
+    let Some(Running { machines, .. }) = &running("a_new_node_gets_no_mount") else { return };
+    let line = "LABEL=my-cluster:a /etc/a gfs2 noauto 0 0";
+    for host in ["n1", "n2"] {
+        machines.run(host, &format!("echo '{line}' | tee /etc/fstab >/run/quorate/fstab"));
+    }
+    machines.run("n3", "mkdir /etc/a && touch /etc/a/letter");
+    machines.expect("node add n3 --yes", 1, &["/etc/a is not empty on n3"]);
+}
+
+#[test]
+fn a_restart_is_refused_beside_the_user_of_a_mount() {
+    let Some(Running { machines, .. }) = &running("a_restart_is_refused") else { return };
+    // No file system is shared here, so the script is told to examine another mount.
+    machines.run("n2", "echo 'none /sys/block none' >/run/quorate/fstab");
+    let _user = Agent::start(Command::new(machines.0.0.join("bin/ssh")).args(["n2", "cd /sys/block; exec sleep 600"]));
+    wait_until("the user runs", || machines.run("n2", "readlink /proc/*/cwd; :").contains("/sys/block"));
+    for command in ["cluster restart", "cluster stop", "node remove n2"] {
+        machines.expect(&format!("{command} --yes"), 1, &["On n2, process", "(sleep) uses /sys/block"]);
+    }
 }
