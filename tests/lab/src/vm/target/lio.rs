@@ -96,6 +96,7 @@ impl Lio<'_> {
 
     /// Runs a command there. `add_lun N MIB` exports a disk in memory, and `remove_lun N` takes it away.
     /// `add_thin_lun N MIB POOL_MIB` exports a sparse file in /pool, a file system that others can fill.
+    /// `grow_thin_lun N MIB` enlarges that file.
     pub fn shell(&self, line: &str) -> Result<()> {
         self.0.command(line, ANSWER_WITHIN).map(drop)
     }
@@ -171,6 +172,9 @@ add_thin_lun() {
     store=$target/core/fileio_0/more$1
     mkdir /pool && mount -t tmpfs -o size=$3M pool /pool && truncate -s $2M /pool/lun &&
         export_store $1 fd_dev_name=/pool/lun,fd_dev_size=$(($2 << 20))
+}
+grow_thin_lun() {
+    truncate -s $2M /pool/lun && echo fd_dev_size=$(($2 << 20)) > $target/core/fileio_0/more$1/control
 }
 export_store() {
     mkdir -p $store $group/lun/lun_$1 && echo $2 > $store/control && echo 1 > $store/enable &&
