@@ -25,14 +25,14 @@ const ASK_NOW_MS: u64 = 1_000;
 /// Without quorum for this long, a node has none to keep. A change of the coordinator is shorter.
 const NO_QUORUM_MS: u64 = 3_000;
 
-/// How much a node that leaves cares for the others.
+/// Whether a leave is called off if the other members need this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Manner {
-    /// It stays if they could not go on without it.
+    /// The node stays if the others could not go on without it.
     IfHarmless,
-    /// It goes in any case, but votes for a while if they need that.
+    /// The node leaves once its workload has stopped, but first votes for a while if the others need that.
     Shutdown,
-    /// It goes at once.
+    /// The node leaves once its workload has stopped, even if the others lose quorum.
     Now,
 }
 

@@ -4,6 +4,7 @@ use super::facts::Facts;
 use super::kinds::{Reason, Trouble};
 use crate::base::NodeSet;
 use crate::base::directives::Flags;
+use crate::base::limits::HOOKS_MAX;
 use crate::base::service::{Failure, Fault, Obstacle, State};
 use crate::cluster::status::service::{Condition, ServiceStatus};
 use crate::cluster::status::{DiskRole, NodeStatus, Stage, Waiting};
@@ -23,9 +24,9 @@ type Emit<'a> = &'a mut dyn FnMut(Reason);
 
 /// Tells all reasons, pending or not.
 pub fn assess(facts: &Facts<'_>, emit: &mut dyn FnMut(Reason)) {
-    // A reason about an empty set of nodes is none.
+    // The callers pass sets of nodes that may be empty.
     let emit = &mut |reason: Reason| {
-        if !reason.nodes().is_empty() {
+        if reason.has_subjects() {
             emit(reason);
         }
     };
@@ -257,7 +258,7 @@ fn agent(facts: &Facts<'_>, emit: Emit<'_>) {
             emit(reason);
         }
     }
-    if let Some(hook) = host.failed_hook {
+    for hook in (0..HOOKS_MAX).filter(|hook| host.failed_hooks >> hook & 1 == 1) {
         emit(Trouble::HookFailed.after(0).of(hook));
     }
 }

@@ -1,7 +1,6 @@
 //! The input of the health.
 
 use crate::base::{DiskSet, NodeSet};
-use crate::cluster::requests::Departure;
 use crate::cluster::services::Overview;
 use crate::cluster::status::Status;
 use crate::config::Timing;
@@ -13,8 +12,6 @@ pub struct Facts<'a> {
     pub status: &'a Status,
     /// The members' reports on the services; `None` if this node is not a member.
     pub services: Option<Overview<'a>>,
-    /// The former members, oldest first.
-    pub departures: &'a [Departure],
     /// The timing of the active configuration.
     pub timing: Timing,
     /// The agent's part.
@@ -54,8 +51,8 @@ pub struct HostState {
     pub configured_disks: DiskSet,
     /// The data disks with paths that are not in use.
     pub disks_without_a_path: DiskSet,
-    /// The position of the first hook whose last run has failed.
-    pub failed_hook: Option<usize>,
+    /// A bit for the position of each hook whose last run has failed.
+    pub failed_hooks: u64,
     /// The cluster accepts the public key of the examples.
     pub has_example_key: bool,
     /// Another version of quorate is installed than the one that runs.

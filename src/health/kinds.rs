@@ -131,7 +131,7 @@ impl Reason {
         Reason { subjects: 1 << index, ..self }
     }
 
-    /// The same about these nodes.
+    /// The same about these nodes. Reasons of several services about one node share that node's grace time.
     #[must_use]
     pub const fn of_nodes(self, nodes: NodeSet) -> Reason {
         Reason { subjects: nodes.0, ..self }
@@ -148,6 +148,11 @@ impl Reason {
         // A node without quorum never reports "ok". The grace time of this reason only delays the hooks.
         let counts_at_once = self.grace_ms == 0 || self.trouble == Trouble::NoQuorum;
         self.trouble.severity() != Severity::Notice && (counts_at_once || lasting.has(self))
+    }
+
+    /// False for a reason about an empty set of nodes.
+    pub const fn has_subjects(self) -> bool {
+        self.subjects != 0
     }
 
     /// The subjects, if they are nodes.

@@ -4,8 +4,8 @@ use super::assess::{PLANNED_MS, assess};
 use super::facts::Facts;
 use super::kinds::{Reason, Severity, Subjects, Trouble};
 
-/// A fault that returns within this time goes on where it has ended. So one that keeps ending within its grace time,
-/// such as a crash loop, comes to count too.
+/// A fault that returns within this time keeps the time that it has lasted. So one that keeps ending within its grace
+/// time, such as a crash loop, comes to count too.
 const RELAPSE_MS: u64 = 60_000;
 
 /// The last time that one subject has had one kind of trouble.

@@ -40,7 +40,7 @@ pub fn facts<'a>(snapshot: &Snapshot<'a>) -> Facts<'a> {
         mismatched: agent.mismatches.iter().map(|(node, _)| *node).collect(),
         configured_disks: cluster.disks().map(|(index, _)| index).collect(),
         disks_without_a_path: (0..agent.disks.len()).filter(lacks_path).collect(),
-        failed_hook: agent.hooks.failed.map(|number| number - 1),
+        failed_hooks: agent.hooks.failed,
         has_example_key: [Some(cluster.key), cluster.previous_key].contains(&Some(EXAMPLE_KEY)),
         runs_other_version: agent.installed.is_some_and(|installed| installed != Version::written(agent.version)),
         has_old_settings: agent.config.has_old_settings,
@@ -51,7 +51,7 @@ pub fn facts<'a>(snapshot: &Snapshot<'a>) -> Facts<'a> {
         lacks_watchdog: !agent.has_watchdog,
         accepts_forgetful_targets: cluster.fencing.persist == Demand::Preferred,
     };
-    Facts { status, services: agent.services.overview, departures: agent.departures, timing: cluster.timing, host }
+    Facts { status, services: agent.services.overview, timing: cluster.timing, host }
 }
 
 /// Visits either the notices or all other reasons, until the first error.
@@ -91,16 +91,28 @@ pub fn counted(snapshot: &Snapshot<'_>) -> Subjects {
 
 /// The verdict and its gravest reasons in one line: `degraded: node2 is offline`. If nothing counts, the pending
 /// reasons are named, so that `ok` does not contradict the lines below it.
-pub struct Verdict<'a>(pub &'a Snapshot<'a>);
+pub struct Verdict<'a> {
+    /// The source of the reasons.
+    pub snapshot: &'a Snapshot<'a>,
+    /// Those that count. For `status` and for a hook they differ, since only the hook waits out a loss of quorum.
+    pub subjects: Subjects,
+}
+
+impl<'a> Verdict<'a> {
+    /// The verdict that `status` shows.
+    pub fn of(snapshot: &'a Snapshot<'a>) -> Verdict<'a> {
+        Verdict { snapshot, subjects: counted(snapshot) }
+    }
+}
 
 impl Display for Verdict<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let counted = counted(self.0);
+        let Verdict { snapshot, subjects: counted } = *self;
         let is_ok = counted == Subjects::NONE;
         let mut named = 0;
         f.write_str(counted.troubles().severity().verdict())?;
         for rank in [Severity::Critical, Severity::Degraded] {
-            reasons(self.0, &mut |reason, clause| {
+            reasons(snapshot, &mut |reason, clause| {
                 if reason.trouble.severity() != rank || !(is_ok || counted.has(reason)) {
                     return Ok(());
                 }

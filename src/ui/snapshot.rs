@@ -233,8 +233,8 @@ pub enum DiskCopy {
 /// The hooks of an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct HooksInfo {
-    /// The number, from 1, of the first hook whose last run has failed.
-    pub failed: Option<usize>,
+    /// A bit for the position of each hook whose last run has failed.
+    pub failed: u64,
     /// A test alarm has not ended yet.
     pub is_testing: bool,
     /// The number of the first hook that has failed the last test alarm.

@@ -14,6 +14,7 @@ use heapless::{Deque, String};
 
 use super::logger::Truncated;
 use super::open_page::OpenPage;
+use super::pager::{Page, Pager};
 use crate::agent::worker::Worker;
 use crate::base::directives::Amendment;
 use crate::base::limits::{COMMAND_BYTES_MAX, HOOK_QUEUE_MAX, HOOK_TEXT_BYTES_MAX, NAME_BYTES_MAX, NODES_MAX};
@@ -25,7 +26,7 @@ use crate::cluster::trace::{ServiceEvent, Trace};
 use crate::config::hook::{Kind, Kinds};
 use crate::config::{Cluster, Hook};
 use crate::drv::os::{clock, program};
-use crate::health::{Severity, Subjects, Trouble, Troubles, assess};
+use crate::health::{Severity, Subjects, Troubles, assess};
 use crate::heuristics::{Outcome, Output};
 use crate::ui::health::{Verdict, counted, facts};
 use crate::ui::level::kind_of;
@@ -40,8 +41,6 @@ const _: () = assert!(HOOK_TEXT_BYTES_MAX >= 3 * NODES_MAX);
 
 /// Room for the ids of all kinds of reasons.
 const REASONS_BYTES_MAX: usize = 640;
-/// A hook that has failed to take the health is tried again after this time. Pagers fail when networks do.
-const RETRY_MS: u64 = 30_000;
 
 /// A notification for a hook.
 struct Notification {
@@ -142,12 +141,7 @@ struct Runner {
     /// Has no result if the program need not run.
     thread: Worker<Notification, Option<Done>>,
     busy: bool,
-    /// The reasons for bad health that it was last told; `None` if that has failed.
-    told: Option<Subjects>,
-    /// This agent has not told it the health yet.
-    is_new: bool,
-    /// It is not told the health before this time.
-    retry_ms: u64,
+    pager: Pager,
     /// Its last run has failed.
     has_failed: bool,
     /// The test alarms that are queued or running.
@@ -185,9 +179,7 @@ impl Hooks {
                 queue: Queue::new(),
                 thread: start(index, hook, cluster, me, OpenPage::new(directory, me, index))?,
                 busy: false,
-                told: Some(Subjects::NONE),
-                is_new: true,
-                retry_ms: 0,
+                pager: Pager::new(index),
                 has_failed: false,
                 tests_due: 0,
                 has_failed_test: false,
@@ -280,34 +272,20 @@ impl Hooks {
         }
     }
 
-    /// Tells the health to each idle hook that knows another. It is never queued behind itself, so a slow hook gets the
-    /// present state and no outdated one. `is_system_up`: the local file systems are mounted.
+    /// Sends the health to each idle hook if it has changed since that hook's last page. A page is never queued behind
+    /// another, so a slow hook gets the present state. `is_system_up`: the local file systems are mounted.
     pub fn on_health(&mut self, snapshot: &Snapshot<'_>, is_system_up: bool) {
-        let now_ms = snapshot.agent.now_ms;
+        let (now_ms, lasting) = (snapshot.agent.now_ms, &snapshot.agent.lasting);
         for hook in self.hooks.iter_mut().filter(|hook| hook.on.has(Kind::Health) && hook.is_idle()) {
-            // A hook that fails at each all-clear would otherwise page about itself without end.
-            let mut own_failure = Subjects::NONE;
-            own_failure.insert(Trouble::HookFailed.after(0).of(hook.number - 1));
-            let lasting = snapshot.agent.lasting.without(&own_failure);
-            let is_news = hook.told != Some(lasting);
-            let may_owe_an_all_clear = hook.is_new && is_system_up;
-            if now_ms < hook.retry_ms || !(is_news || may_owe_an_all_clear) {
-                continue;
-            }
-            // An all-clear would be premature. In a new agent, even a fault that has paged before is pending again.
-            let least = if hook.is_new { Severity::Degraded } else { Severity::Critical };
-            if lasting == Subjects::NONE && has_reason(snapshot, least) {
-                continue;
-            }
-            hook.told = Some(lasting);
-            hook.is_new = false;
-            let verdict = Verdict(snapshot);
+            let Some(page) = hook.pager.due(now_ms, lasting, gravest(snapshot), is_system_up) else { continue };
+            let Page { subjects, is_only_for_open_page } = page;
+            let verdict = Verdict { snapshot, subjects };
             // Pending reasons would make a recovery read like a fault.
             let text: &dyn fmt::Display =
-                if lasting == Subjects::NONE { &Severity::Notice.verdict() } else { &verdict };
+                if subjects == Subjects::NONE { &Severity::Notice.verdict() } else { &verdict };
             let notification = Notification::new(snapshot, Kind::Health, self.me, None, format_args!("{text}"));
-            let (health, reasons) = (lasting.troubles().severity(), lasting.troubles());
-            hook.push(Notification { health, reasons, is_only_for_open_page: !is_news, ..notification });
+            let reasons = subjects.troubles();
+            hook.push(Notification { health: reasons.severity(), reasons, is_only_for_open_page, ..notification });
         }
     }
 
@@ -345,7 +323,7 @@ impl Hooks {
     /// The state for a snapshot.
     pub fn info(&self) -> HooksInfo {
         HooksInfo {
-            failed: self.hooks.iter().find(|hook| hook.has_failed).map(|hook| hook.number),
+            failed: self.hooks.iter().rev().fold(0, |bits, hook| bits << 1 | u64::from(hook.has_failed)),
             is_testing: self.hooks.iter().any(|hook| hook.tests_due > 0),
             failed_test: self.hooks.iter().find(|hook| hook.has_failed_test).map(|hook| hook.number),
             can_page: self.hooks.iter().any(|hook| hook.paging_kind().is_some()),
@@ -368,8 +346,7 @@ impl Hooks {
                 is_test: true,
                 ..Notification::new(snapshot, kind, self.me, None, text)
             });
-            hook.told = None;
-            hook.retry_ms = 0;
+            hook.pager.repeat();
         }
     }
 
@@ -397,7 +374,7 @@ impl Runner {
     fn push(&mut self, notification: Notification) {
         let Some(oldest) = self.queue.push(notification) else { return };
         if oldest.kind == Kind::Health {
-            self.told = None;
+            self.pager.repeat();
         }
         if oldest.is_test {
             self.end_test(true);
@@ -419,7 +396,7 @@ impl Runner {
             self.end_test(self.has_failed);
         }
         if done.kind == Kind::Health && self.has_failed {
-            (self.told, self.retry_ms) = (None, clock::boottime_ms() + RETRY_MS);
+            self.pager.failed(clock::boottime_ms());
         }
         let (word, took_ms, timeout_ms) = (done.kind.as_str(), done.took_ms, self.timeout_ms);
         match done.outcome {
@@ -446,11 +423,11 @@ impl Runner {
     }
 }
 
-/// Is there a reason of at least this severity, even a pending one?
-fn has_reason(snapshot: &Snapshot<'_>, least: Severity) -> bool {
-    let mut is_found = false;
-    assess(&facts(snapshot), &mut |reason| is_found |= reason.trouble.severity() >= least);
-    is_found
+/// The severity of the gravest reason, even a pending one.
+fn gravest(snapshot: &Snapshot<'_>) -> Severity {
+    let mut gravest = Severity::Notice;
+    assess(&facts(snapshot), &mut |reason| gravest = gravest.max(reason.trouble.severity()));
+    gravest
 }
 
 /// The hook event for a change of a service, which may be an alarm as well.

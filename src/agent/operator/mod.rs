@@ -1,5 +1,6 @@
 //! Everything that people and their programs see of the agent: consoles, the socket, the logs, and hooks. It only reads
-//! the core and the machine, and hands each accepted request to the main loop as a `Command`.
+//! the core, and hands each accepted request to the main loop as a `Command`. The requests of the socket that hand over
+//! a configuration or report the state of the system are the exception: they change `Configs` and `Host` at once.
 
 pub(crate) mod command;
 pub(crate) mod consoles;
@@ -8,6 +9,7 @@ pub mod hooks;
 pub(crate) mod logger;
 pub(crate) mod login;
 pub(crate) mod open_page;
+mod pager;
 pub(crate) mod server;
 pub(crate) mod source;
 

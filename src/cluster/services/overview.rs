@@ -155,7 +155,7 @@ impl Overview<'_> {
         self.requests().any(|(_, request)| (request.verb, request.service) == (verb, service))
     }
 
-    /// The members that cannot say yet whether they hold any.
+    /// The members that cannot say yet whether they hold resources of the service.
     pub fn unsure(&self, service: usize) -> NodeSet {
         self.view.members.iter().filter(|node| self.report(service, *node).state == State::Unknown).collect()
     }

@@ -63,6 +63,7 @@ impl Planner {
         let own = |(verb, service, node): OwnRequest| {
             (cx.me, ServiceRequest { verb, service: cx.specs[service].id, node: Some(node), force: false })
         };
+        // One request is carried out at a time: an operator's first, then a reset, then one of the placement.
         let mut request = overview.requests().find(|(_, request)| cx.may_amend && request.verb != Verb::Forget);
         request = request.or(reset.filter(|(.., node)| !has_movable_services(*node, &overview)).map(own));
         for (service, spec) in cx.specs.iter().enumerate() {

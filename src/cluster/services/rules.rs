@@ -22,6 +22,8 @@ pub(super) enum Blocked {
     Directive,
     /// The configuration or a drain keeps the service off the node.
     Barred,
+    /// The node has a service from which this one must stay apart.
+    Rival,
     /// This other node has an order to run the service.
     OrderStands(NodeId),
     /// These nodes hold resources of the service.
@@ -62,7 +64,7 @@ pub(super) fn may_run(overview: &Overview<'_>, service: usize, node: NodeId) -> 
 /// The conditions for a node that holds nothing of the service.
 fn may_begin(overview: &Overview<'_>, service: usize, node: NodeId) -> Result<(), Blocked> {
     if overview.rival(service, node).is_some() {
-        return Err(Blocked::Barred);
+        return Err(Blocked::Rival);
     }
     is_free_for(overview, service, node)
 }

@@ -15,7 +15,7 @@ pub(super) const AVAILABLE: &str = "may be used";
 
 /// Passes each of the lines to `emit`.
 pub(super) fn lines(snapshot: &Snapshot<'_>, emit: &mut dyn FnMut(fmt::Arguments<'_>) -> fmt::Result) -> fmt::Result {
-    emit(format_args!("Health: {}", Verdict(snapshot)))?;
+    emit(format_args!("Health: {}", Verdict::of(snapshot)))?;
     emit(format_args!("Quorate: {}", fmt::from_fn(|f| quorum(snapshot, f))))?;
     emit(format_args!("Nodes: {}", fmt::from_fn(|f| nodes(snapshot, f))))?;
     emit(format_args!("Storage: {}", storage(snapshot)))

@@ -146,6 +146,17 @@ fn a_test_alarm_does_not_fail_for_another_hook() {
     assert_eq!(lab.quorate(1, &["test-alarm"]).0, Some(0));
 }
 
+/// Otherwise the first hook, which is not told of its own failure, would get an all-clear.
+#[test]
+fn each_hook_that_has_failed_is_a_reason() {
+    let lab = lab("hooks-both", 1, |_| vec![hook(Kinds::ALL, &["/bin/false"], 10_000); 2]);
+    let _agent = lab.start(1);
+    wait_until("both are named", || {
+        let status = lab.quorate(1, &["status", "-v"]).1;
+        status.contains("ALARM: hook[1] has failed") && status.contains("ALARM: hook[2] has failed")
+    });
+}
+
 #[test]
 fn a_hook_that_fails_at_its_all_clear_still_gets_one_and_does_not_page_about_itself() {
     let script = "echo \"$QUORATE_HEALTH\" >> $0/$QUORATE_SELF; [ $QUORATE_HEALTH != ok ] || [ -e $0/mended ]";

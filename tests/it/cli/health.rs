@@ -30,7 +30,7 @@ fn look(world: &World, onsets: &mut Onsets, now_ms: u64) -> String {
         let agent = AgentInfo { now_ms, failures, ..*snapshot.agent };
         onsets.update(&facts(&Snapshot { agent: &agent, ..*snapshot }), now_ms);
         let agent = AgentInfo { lasting: onsets.lasting(), ..agent };
-        Verdict(&Snapshot { agent: &agent, ..*snapshot }).to_string()
+        Verdict::of(&Snapshot { agent: &agent, ..*snapshot }).to_string()
     })
 }
 
@@ -309,7 +309,7 @@ fn a_node_that_has_only_asked_to_leave_still_tells_of_faults() {
     for (leaving, want) in [(Leaving::Asking, "service web is not running"), (Leaving::Gone, "this node has left")] {
         let verdict = world.with_snapshot(|snapshot| {
             let agent = &AgentInfo { leaving: Some(leaving), ..*snapshot.agent };
-            Verdict(&Snapshot { agent, ..*snapshot }).to_string()
+            Verdict::of(&Snapshot { agent, ..*snapshot }).to_string()
         });
         assert!(verdict.contains(want), "{verdict}");
     }

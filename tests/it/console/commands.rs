@@ -131,7 +131,7 @@ fn a_rival_configuration_is_not_taken_for_a_refusal() {
             let reply = crate::support::scene::reply::<Activation>("config status 2 00000007", snapshot);
             assert_eq!(reply.text.contains("Another configuration of version 2"), is_rival, "{}", reply.text);
             assert_eq!(reply.value.unwrap().lacking_ms_ago.is_none(), is_rival);
-            let verdict = quorate::ui::health::Verdict(snapshot).to_string();
+            let verdict = quorate::ui::health::Verdict::of(snapshot).to_string();
             assert_eq!(verdict.contains("applied at once"), is_rival, "{verdict}");
         });
     }

@@ -51,8 +51,8 @@ impl World {
             let machine = &self.machines[node.index()];
             let (core, status) = (machine.node.as_ref().unwrap(), self.status_of(node).unwrap());
             let host = HostState { configured_disks: DiskSet::ALL, ..HostState::default() };
-            let (services, departures) = (core.service_overview(), core.departures());
-            let facts = Facts { status: &status, services, departures, timing: self.settings.timing, host };
+            let services = core.service_overview();
+            let facts = Facts { status: &status, services, timing: self.settings.timing, host };
             onsets.update(&facts, machine.clock.ms(self.now));
         }
         onsets.lasting().troubles()
@@ -100,8 +100,8 @@ impl World {
         let (joined, onsets) =
             truth.agents.entry((node, machine.boot)).or_insert_with(|| (self.now, Onsets::NONE.into()));
         let host = HostState { configured_disks: DiskSet::ALL, ..HostState::default() };
-        let (services, departures) = (core.service_overview(), core.departures());
-        let facts = Facts { status: &status, services, departures, timing: self.settings.timing, host };
+        let services = core.service_overview();
+        let facts = Facts { status: &status, services, timing: self.settings.timing, host };
         onsets.update(&facts, machine.clock.ms(self.now));
         let lasting = onsets.lasting();
         let severity = lasting.troubles().severity();
