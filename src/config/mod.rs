@@ -84,7 +84,12 @@ impl Demand {
 impl Node {
     /// True if this list of names or ids, with commas between them, has the node.
     pub fn is_in(&self, list: &str) -> bool {
-        list.split(',').any(|word| word == self.name || word.parse() == Ok(self.id.get()))
+        list.split(',').any(|word| self.is_named(word))
+    }
+
+    /// True if this word is the name or the id of the node.
+    pub fn is_named(&self, word: &str) -> bool {
+        word == self.name || word.parse() == Ok(self.id.get())
     }
 
     /// The name or MAC address of the card that the agent owns in the network with this index.

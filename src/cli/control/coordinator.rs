@@ -27,7 +27,7 @@ impl Coordinator {
             return None;
         }
         let cluster = running::fetch(agent, None).ok()?;
-        if !cluster.nodes.iter().any(|it| it.is_in(node)) {
+        if !cluster.nodes.iter().any(|it| it.is_named(node)) {
             return None;
         }
         let coordinator = cluster.nodes.iter().find(|it| it.id.get() == id)?;

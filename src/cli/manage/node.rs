@@ -86,43 +86,62 @@ impl RemoveNode {
 
     fn remove(&self) -> Result<String, Stop> {
         let mut session = Session::open(self.options(), &[], ("", quiesce::FACTS))?;
-        let Ok(node) = find_node(&session.cluster, &self.node).cloned() else {
-            // An interrupted run may have left other nodes with the old configuration.
-            session.refuse_other_changes(&|_, _| {})?;
-            session.converge(SetupCommand::default());
-            session.carry_out()?;
-            return Ok(format!("{} is no node of {}.", self.node, session.cluster.name));
+        let node = match find_node(&session.cluster, &self.node) {
+            Ok(node) => node.clone(),
+            Err(is_unknown) => return finish_removal(session).map(|()| is_unknown),
         };
-        let name = node.name.to_string();
         check_removal(&session.cluster, &node)?;
         session.refuse_other_changes(&|written, installed| {
             disregard_nodes(written, installed, &|other| other.id == node.id);
         })?;
         session.source.edit(&|tables| delete_node(tables, &session.cluster, &node));
-        session.off.retain(|off| *off != name);
-        let Some(at) = session.hosts.position(&session.cluster, &node) else {
-            session.converge(SetupCommand { is_off: vec![name.clone()], ..SetupCommand::default() });
-            session.carry_out()?;
-            return Ok(format!("{name} is removed. Its machine still has the cluster's secret, and must stay off."));
+        session.off.retain(|off| node.name != **off);
+        let setup = SetupCommand { is_off: vec![node.name.to_string()], ..SetupCommand::default() };
+        let last_words = match session.hosts.position(&session.cluster, &node) {
+            Some(at) => {
+                plan_leave(&mut session, at, setup)?;
+                "Its shared disks can be detached."
+            }
+            None => {
+                session.converge(setup);
+                "Its machine still has the cluster's secret, and must stay off."
+            }
         };
-        if session.hosts.surveys.len() == 1 {
-            return Err(format!("{name} is the only node that runs. Start another node first.").into());
-        }
-        check_departure(&mut session, at);
-        // Setup plans for the nodes that stay.
-        let (link, machine) = (session.hosts.links.remove(at), session.hosts.surveys.remove(at));
-        session.converge(SetupCommand { is_off: vec![name.clone()], ..SetupCommand::default() });
-        let steps = departure(&machine, session.hosts.surveys.len(), &session.cluster);
-        session.hosts.links.push(link);
-        session.hosts.surveys.push(machine);
-        surround(&mut session.plan, steps);
         session.carry_out()?;
-        Ok(format!("{name} is removed. Its shared disks can be detached."))
+        Ok(format!("{} is removed. {last_words}", node.name))
     }
 }
 
+/// An interrupted run may have left other nodes with the old configuration.
+fn finish_removal(mut session: Session) -> Result<(), Stop> {
+    session.refuse_other_changes(&|_, _| {})?;
+    session.converge(SetupCommand::default());
+    session.carry_out()
+}
+
+/// Plans the removal of the machine with this index, which then is the last of the session's hosts.
+fn plan_leave(session: &mut Session, at: usize, setup: SetupCommand) -> Result<(), String> {
+    let name = session.hosts.surveys[at].name().to_owned();
+    if session.hosts.surveys.len() == 1 {
+        return Err(format!("{name} is the only node that runs. Start another node first."));
+    }
+    check_leave(session, at);
+    // Setup plans for the nodes that stay.
+    let (link, machine) = (session.hosts.links.remove(at), session.hosts.surveys.remove(at));
+    session.converge(setup);
+    if at == 0 {
+        let other = session.hosts.surveys[0].name();
+        session.plan.warn(format!("{name} forgets the cluster first. If the command stops, repeat it on {other}."));
+    }
+    let steps = steps_to_leave(&machine, session.hosts.surveys.len(), &session.cluster);
+    session.plan.steps.splice(..0, steps);
+    session.hosts.links.push(link);
+    session.hosts.surveys.push(machine);
+    Ok(())
+}
+
 /// Refuses to remove a node that the cluster or a service cannot do without.
-fn check_removal(cluster: &Cluster, node: &Node) -> Result<(), String> {
+pub(super) fn check_removal(cluster: &Cluster, node: &Node) -> Result<(), String> {
     let name = &node.name;
     if cluster.nodes.len() == 1 {
         return Err(format!("{name} is the last node. `quorate cluster destroy` ends the cluster."));
@@ -156,7 +175,7 @@ fn delete_node(tables: &mut serde_json::Value, cluster: &Cluster, node: &Node) {
 }
 
 /// Refuses if the machine with this index cannot leave now, and says what its leave interrupts.
-fn check_departure(session: &mut Session, at: usize) {
+fn check_leave(session: &mut Session, at: usize) {
     let (machine, plan) = (&session.hosts.surveys[at], &mut session.plan);
     let name = machine.name();
     let services: Vec<_> = session.cluster.services.iter().collect();
@@ -183,22 +202,15 @@ fn check_departure(session: &mut Session, at: usize) {
     plan.downtime.extend(quiesce.downtime(std::slice::from_ref(machine)).map(|it| format!("{name} unmounts. {it}")));
 }
 
-/// The steps on the machine that goes: those before the change of the configuration, and the one after it.
-///
-/// The machine forgets its settings before the cluster forgets the machine. A second run could not find it otherwise.
-fn departure(machine: &Survey, at: usize, cluster: &Cluster) -> (Vec<Step>, Vec<Step>) {
-    let (mut before, mut after) = (Plan::default(), Plan::default());
+/// The steps on the machine that goes. They all precede the change of the configuration, since no second run would
+/// visit the machine after that.
+fn steps_to_leave(machine: &Survey, at: usize, cluster: &Cluster) -> Vec<Step> {
+    let mut plan = Plan::default();
     if machine.has("agent") {
         let command = [forget::STOP_SERVICES, forget::UNMOUNT, forget::STOP_AGENT].join("\n");
-        before.on(at, "Stop the services, unmount, and leave the cluster", Action::Finish, command);
+        plan.on(at, "Stop the services, unmount, and leave the cluster", Action::Finish, command);
     }
-    before.on(at, "Make sure that nothing uses a data disk", Action::Run, forget::expect_unused(machine, cluster));
-    before.on(at, "Forget the cluster", Action::Finish, forget::settings());
-    after.on(at, "Delete the cluster's secret", Action::Run, forget::source());
-    (before.steps, after.steps)
-}
-
-fn surround(plan: &mut Plan, (before, after): (Vec<Step>, Vec<Step>)) {
-    plan.steps.splice(..0, before);
-    plan.steps.extend(after);
+    plan.on(at, "Make sure that nothing uses a data disk", Action::Run, forget::expect_unused(machine, cluster));
+    plan.on(at, "Forget the cluster and its secret", Action::Finish, forget::settings() + &forget::source());
+    plan.steps
 }

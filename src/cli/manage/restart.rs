@@ -5,7 +5,7 @@ use std::path::Path;
 use smol::block_on;
 
 use super::quiesce::{self, Quiesce};
-use super::session::{Options, Stop, is_missing, names_of_off};
+use super::session::{Options, Stop, names_of_off, refusal_of_missing};
 use crate::api::report::{NodeState, Nodes};
 use crate::api::{Client, Exit};
 use crate::cli::config::running;
@@ -115,7 +115,7 @@ impl Reached {
             let others = cluster.nodes.iter().filter(|node| !node.addresses.iter().any(|it| udp::is_local(it.ip)));
             for node in others.filter(|node| !off.iter().any(|name| node.name == **name)) {
                 machines.push(Machine::connect(&source.login(node)).map_err(|why| match why {
-                    NoAccess::Absent(why) => format!("{why} {}", is_missing(&node.name)),
+                    NoAccess::Absent(why) => format!("{why} {}", refusal_of_missing(&node.name)),
                     NoAccess::Refused(why) => why,
                 })?);
             }

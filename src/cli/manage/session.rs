@@ -62,9 +62,9 @@ pub(super) fn names_of_off(is_off: &[String], cluster: &Cluster, online: &[Strin
 
 /// The node with this name or id.
 pub(super) fn find_node<'a>(cluster: &'a Cluster, word: &str) -> Result<&'a Node, String> {
-    cluster.nodes.iter().find(|node| node.is_in(word)).ok_or_else(|| {
+    cluster.nodes.iter().find(|node| node.is_named(word)).ok_or_else(|| {
         let names: Vec<&str> = cluster.nodes.iter().map(|node| node.name.as_str()).collect();
-        format!("{word} is no node of {}. Its nodes are {}.", cluster.name, names.join(", "))
+        format!("{word} is not a node of {}. Its nodes are {}.", cluster.name, names.join(", "))
     })
 }
 
@@ -80,7 +80,7 @@ pub(super) fn find_disks(cluster: &Cluster, words: &[String]) -> Result<Vec<usiz
 }
 
 /// The refusal for a node that does not answer. Only the operator can know that it is off.
-pub(super) fn is_missing(name: &str) -> String {
+pub(super) fn refusal_of_missing(name: &str) -> String {
     format!("{name} does not answer. Start it. If its machine is off and stays off, add `--is-off {name}`.")
 }
 
@@ -105,7 +105,7 @@ impl Session {
         (before, more): (&'static str, &'static str),
     ) -> Result<Session, Stop> {
         if !Path::new(SOURCE).exists() {
-            return Err(format!("This machine has no {SOURCE}. Run the command on a node that setup has made.").into());
+            return Err(format!("This machine has no {SOURCE}. Run the command on a node of the cluster.").into());
         }
         let (consent, mut plan) = (options.consent, Plan::default());
         consent.report().say("progress", "Examining the nodes.");
@@ -138,13 +138,13 @@ impl Session {
             }
         }
         let online: Vec<String> = hosts.surveys.iter().flat_map(Survey::online).collect();
-        // The word may be that for a node which an interrupted command has removed already.
+        // `--is-off` may name a node that an interrupted run has removed already.
         let is_known = |word: &&String| find_node(cluster, word).is_ok() || !self.off.is_empty();
         let said_off = names_of_off(&is_off.iter().filter(is_known).cloned().collect::<Vec<_>>(), cluster, &online)?;
         let unexcused: Vec<&String> = self.off.iter().filter(|name| !said_off.contains(name)).collect();
         if !unexcused.is_empty() && !plan.is_refused() {
             absent.into_iter().for_each(|why| plan.refuse(why));
-            unexcused.into_iter().for_each(|name| plan.refuse(is_missing(name)));
+            unexcused.into_iter().for_each(|name| plan.refuse(refusal_of_missing(name)));
         }
         Ok(())
     }

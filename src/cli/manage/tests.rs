@@ -1,7 +1,7 @@
 //! The refusals that protect data, from made-up surveys. tests/it/cli/manage.rs runs whole commands.
 
 use super::fs_check::{self, Fsck};
-use super::{cluster, fs_grow};
+use super::{cluster, fs_grow, node};
 use crate::cli::setup::volumes::{NewFileSystem, Volumes};
 use crate::cli::setup::{Action, Plan, Source, Survey};
 use crate::config::Cluster;
@@ -204,6 +204,14 @@ fn a_holder_in_the_kernel_is_named_unless_something_ends_it() {
     for resource in ["kind = 'unit', unit = 'nfs-server.service'", "kind = 'agent', agent = 'heartbeat:exportfs'"] {
         stop(export, &format!("[[service]]\nname = 'nfs'\nresource = [{{ {resource} }}]")).unwrap();
     }
+}
+
+#[test]
+fn the_only_node_of_a_service_is_not_removed() {
+    let service = "[[service]]\nname = 'db'\nnodes = ['n2']\nresource = [{ kind = 'port', port = 80 }]";
+    let cluster = world(0, "", service).cluster;
+    assert_eq!(node::check_removal(&cluster, &cluster.nodes[0]), Ok(()));
+    assert!(node::check_removal(&cluster, &cluster.nodes[1]).is_err_and(|why| why.contains("may run only on n2")));
 }
 
 #[test]

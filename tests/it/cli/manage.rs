@@ -144,10 +144,31 @@ fn a_new_secret_replaces_the_old_one() {
 fn a_node_is_removed_and_the_last_one_runs_alone() {
     let Some(Running { machines, .. }) = &running("a_node_is_removed") else { return };
     machines.run("n2", "echo 'LABEL=a:b /a gfs2 noauto' >/etc/fstab");
-    machines.interrupt_and_repeat("node remove n2", "Write /etc/quorate/cluster.toml");
+    machines.interrupt_and_repeat("node remove n2", "Build the initramfs");
     machines.run("n2", "! ls /etc/quorate/c* && ! quorate stats && grep '^#.*gfs2' /etc/fstab");
     machines.await_health(&["n1"]);
     machines.expect("node remove n1 --yes", 1, &["the last node"]);
+    machines.expect("node remove n1,n2 --yes", 0, &["n1,n2 is not a node of my-cluster. Its nodes are n1."]);
+}
+
+#[test]
+fn a_node_removes_itself_and_another_one_finishes_that() {
+    let Some(Running { machines, .. }) = &running("a_node_removes_itself") else { return };
+    machines.expect("node remove n1 --dry-run", 0, &["repeat it on n2"]);
+    machines.interrupt("node remove n1", "Write /etc/quorate/cluster.toml");
+    machines.run("n2", "quorate node remove n1 --yes && ! grep '\"n1\"' /etc/quorate/cluster.toml");
+    machines.run("n1", "! ls /etc/quorate/c* && ! quorate stats");
+    machines.await_health(&["n2"]);
+}
+
+#[test]
+fn a_node_that_is_off_is_removed_on_the_word_of_the_operator() {
+    let Some(Running { machines, .. }) = &running("a_node_that_is_off_is_removed") else { return };
+    machines.run("n2", "quorate leave --yes");
+    fs::write(machines.0.0.join("n2/login"), "echo No route to host >&2; exit 255").unwrap();
+    machines.expect("node remove n2 --yes --is-off n2", 0, &["must stay off"]);
+    machines.expect("node remove n2 --yes --is-off n2", 0, &["n2 is not a node"]);
+    machines.await_health(&["n1"]);
 }
 
 #[test]
