@@ -71,8 +71,8 @@ impl AddDisk {
                 .edit(&|tables| tables["data"].as_array_mut().into_iter().for_each(|it| it.push(table.clone())));
         }
         session.converge(SetupCommand::default());
-        // The test needs the maps, and has to precede the change of the file.
-        let at = session.plan.steps.iter().position(|step| step.action == Action::SendOwnSource).unwrap_or(0);
+        // The test needs the maps, and has to precede the change of any setting.
+        let at = session.plan.steps.iter().position(|step| step.is_routine).unwrap_or(0);
         session.plan.steps.splice(at..at, test);
         if let Some(service) = &self.service {
             session.plan.warn(format!("A second change then adds {name} to the disks of service {service}."));

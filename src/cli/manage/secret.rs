@@ -1,5 +1,7 @@
 //! `quorate cluster new-secret`.
 
+use serde_json::Value;
+
 use super::session::{Session, Stop};
 use crate::api::Exit;
 use crate::cli::config::new_key;
@@ -23,27 +25,32 @@ impl NewSecret {
         session.refuse_other_changes(&|written, installed| {
             (written.key, written.previous_key) = (installed.key, installed.previous_key);
         })?;
-        let written = session.written()?;
         let mut installed = session.hosts.surveys.iter().filter_map(|machine| machine.installed());
-        let is_under_way = written.previous_key.is_some() || installed.any(|it| it.previous_key.is_some());
-        if !is_under_way {
-            let key = new_key();
-            session.source.edit(&|tables| {
-                tables["cluster"]["previous_key"] = tables["cluster"]["key"].clone();
-                tables["cluster"]["key"] = key.as_str().into();
-            });
-        }
-        session.converge(SetupCommand::default());
-        if !is_under_way || written.previous_key.is_some() {
+        let is_under_way = session.written()?.previous_key.is_some() || installed.any(|it| it.previous_key.is_some());
+        // The secret of an unfinished change may be old, and the very one that has leaked. So it is replaced too.
+        if is_under_way {
+            session.plan.warn("An earlier change of the secret is finished first. Two more changes follow.".into());
+            change(&mut session, &|_| {})?;
+        } else {
             session.plan.warn("This takes two changes, and the second one follows by itself.".into());
         }
-        let has_asked = !session.plan.steps.is_empty();
-        session.carry_out()?;
-        session.again()?;
-        session.consent.yes = has_asked || self.yes;
-        session.source.edit(&|tables| _ = tables["cluster"].as_object_mut().map(|keys| keys.remove("previous_key")));
-        session.converge(SetupCommand::default());
-        session.carry_out()?;
+        let key = new_key();
+        change(&mut session, &|tables| {
+            tables["cluster"]["previous_key"] = tables["cluster"]["key"].clone();
+            tables["cluster"]["key"] = key.as_str().into();
+        })?;
+        change(&mut session, &|tables| _ = tables["cluster"].as_object_mut().map(|keys| keys.remove("previous_key")))?;
         Ok("The cluster has a new secret, and refuses the old one.".into())
     }
+}
+
+/// Carries out one change of the file. Only the first plan with a step needs the operator's consent.
+fn change(session: &mut Session, edit: &dyn Fn(&mut Value)) -> Result<(), Stop> {
+    session.source.edit(edit);
+    session.converge(SetupCommand::default());
+    if session.plan.steps.is_empty() {
+        return session.review();
+    }
+    session.carry_out()?;
+    session.again()
 }

@@ -147,7 +147,8 @@ impl Planner<'_> {
     /// Puts all other steps around those for the disks, which `plan` has already.
     ///
     /// The file is saved before any disk is written, so that a second run has the same keys. It is compiled only after
-    /// that, so that no reboot starts an agent on unformatted disks.
+    /// that, so that no reboot starts an agent on unformatted disks. A running cluster gets the file on all nodes
+    /// before any agent takes it: it may have a new secret, and this machine may die.
     fn plan(&self, plan: &mut Plan) {
         let disk_steps = std::mem::take(&mut plan.steps);
         let writes = |format| disk_steps.iter().any(|step| step.action == Action::Format(format));
@@ -161,11 +162,10 @@ impl Planner<'_> {
         self.check_disk(plan);
         self.joiners().add_journals(self.cluster, self.options.remount, plan);
         system::adapt(self.machines, self.cluster, plan);
-        self.routine(plan, |plan| {
-            plan.on_each(&self.machines[..1], &format!("Write {SOURCE}"), Action::SendOwnSource, &|own| {
-                save(own, self.own_source.unwrap_or(self.source))
-            });
-        });
+        let saves_first = !disk_steps.is_empty() || !self.machines.iter().any(|machine| machine.has("member"));
+        if saves_first {
+            self.routine(plan, |plan| self.save_here(plan));
+        }
         plan.steps.extend(disk_steps);
         self.show_group(plan);
         self.routine(plan, |plan| {
@@ -177,10 +177,14 @@ impl Planner<'_> {
             if self.may_use_dlm() {
                 dlm_guard::plan(self.machines, self.cluster, plan);
             }
-            self.apply(plan);
+            self.examine(plan);
+            if !saves_first {
+                self.save_here(plan);
+            }
             plan.on_each(self.machines, "Copy the configuration", Action::SendSource, &|machine| {
                 if machine.host.is_empty() { None } else { save(machine, self.source) }
             });
+            self.apply(plan);
             for (text, late) in [("Build the initramfs", false), ("Prepare the start by systemd", true)] {
                 let action = if self.own_source.is_some() { Action::SendSource } else { Action::Run };
                 plan.on_each(self.machines, text, action, &|machine| {
@@ -195,6 +199,12 @@ impl Planner<'_> {
             Start::Reboot => self.reboot(plan),
             Start::Later => {}
         }
+    }
+
+    fn save_here(&self, plan: &mut Plan) {
+        plan.on_each(&self.machines[..1], &format!("Write {SOURCE}"), Action::SendOwnSource, &|own| {
+            save(own, self.own_source.unwrap_or(self.source))
+        });
     }
 
     fn joiners(&self) -> Joiners<'_> {
@@ -333,9 +343,20 @@ impl Planner<'_> {
         machine.running().is_some_and(|running| running.active.version < self.cluster.version)
     }
 
+    fn is_behind(&self, machine: &Survey) -> bool {
+        machine.has("member") && self.runs_older(machine)
+    }
+
+    /// A change that one member refuses would stay pending on the others.
+    fn examine(&self, plan: &mut Plan) {
+        plan.on_each(self.machines, "Let each member examine the change", Action::SendSource, &|machine| {
+            let examines = self.is_behind(machine) && node_of(self.cluster, machine).is_some();
+            examines.then(|| "cat | quorate config check /dev/stdin --running".into())
+        });
+    }
+
     fn apply(&self, plan: &mut Plan) {
-        let is_behind = |machine: &Survey| machine.has("member") && self.runs_older(machine);
-        let Some(at) = self.machines.iter().position(is_behind) else {
+        let Some(at) = self.machines.iter().position(|machine| self.is_behind(machine)) else {
             // An earlier run has given up waiting. Success must still mean that the disks may be used.
             return plan.on_each(self.machines, "Wait for the new data disks", Action::Run, &|machine| {
                 machine.has("disk-pending").then(|| "quorate wait --disks --timeout 180".into())
@@ -355,11 +376,6 @@ impl Planner<'_> {
                 ));
             }
         }
-        // A change that one member refuses would stay pending on the others.
-        plan.on_each(self.machines, "Let each member examine the change", Action::SendSource, &|machine| {
-            let examines = is_behind(machine) && node_of(self.cluster, machine).is_some();
-            examines.then(|| "cat | quorate config check /dev/stdin --running".into())
-        });
         let text = format!("Apply version {} to the running cluster", self.cluster.version);
         let is_off: String = self.options.is_off.iter().map(|node| format!(" --is-off {}", quote(node))).collect();
         // From a pipe the command takes the version as it is.

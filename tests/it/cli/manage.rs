@@ -119,7 +119,9 @@ fn a_disk_is_added_and_removed() {
     machines.expect("disk remove /dev/sdb --yes", 1, &["the only data disk"]);
     machines.expect("disk add wwid:naa.sdd --dry-run", 0, &["Test the reservations"]);
     assert!(!machines.file("n1").unwrap().contains("sdd"));
-    machines.interrupt_and_repeat("disk add wwid:naa.sdd", "Let each member examine");
+    machines.interrupt("disk add wwid:naa.sdd", "Let each member examine");
+    machines.run("n2", "quorate disk add wwid:naa.sdd --yes");
+    assert!(!machines.expect("disk add wwid:naa.sdd --yes", 0, &[]).contains(r#""type":"plan""#));
     assert!(machines.run("n2", "quorate disk list").contains("data2 (wwid:naa.sdd): in use"));
     machines.interrupt_and_repeat("disk remove data2", "Copy the configuration");
     assert!(!machines.file("n2").unwrap().contains("sdd"));
@@ -130,14 +132,18 @@ fn a_disk_is_added_and_removed() {
 fn a_new_secret_replaces_the_old_one() {
     let Some(Running { machines, .. }) = &running("a_new_secret_replaces") else { return };
     let secret = || machines.run("n2", "grep ^key /etc/quorate/cluster.toml | cut -d'\"' -f2");
-    for step in ["Let each member examine", "Copy the configuration"] {
-        let old = secret();
-        machines.interrupt("cluster new-secret", step);
-        let output = machines.expect("cluster new-secret --yes", 0, &[]);
+    let first = secret();
+    machines.interrupt("cluster new-secret", "Apply version");
+    // n1 may die now, and the agents may have the secret already.
+    let second = secret();
+    assert_ne!(first, second);
+    // The second secret may be the one that has leaked.
+    let output = machines.run("n2", "quorate cluster new-secret --yes");
+    for old in [first, second] {
         assert!(!output.contains(secret().trim()) && !output.contains(old.trim()), "a secret is shown");
         assert!(["n1", "n2"].iter().all(|host| !machines.file(host).unwrap().contains(old.trim())));
-        machines.await_health(&["n1", "n2"]);
     }
+    machines.await_health(&["n1", "n2"]);
 }
 
 #[test]
