@@ -43,11 +43,13 @@ pub(super) struct Task {
     pub timeout_s: u64,
     /// The nodes that are off, by the operator's word.
     pub is_off: Vec<String>,
+    /// The nodes that have had their turn in an earlier run. Services move there first.
+    pub done: Vec<String>,
 }
 
 impl Default for Task {
     fn default() -> Task {
-        Task { reboots: false, before: Vec::new(), timeout_s: TIMEOUT_S, is_off: Vec::new() }
+        Task { reboots: false, before: Vec::new(), timeout_s: TIMEOUT_S, is_off: Vec::new(), done: Vec::new() }
     }
 }
 
@@ -69,6 +71,10 @@ struct Turn<'a> {
 impl Turn<'_> {
     fn services(&self) -> Result<Services, Failure> {
         ask(self.machine, "services").map_err(|why| (Exit::No, why))
+    }
+
+    fn may_move(&self, service: &Service, to: &str) -> bool {
+        block_on(self.machine.run(&(move_command(service, to) + " --dry-run"), ANSWER_S)).is_ok()
     }
 }
 
@@ -97,7 +103,7 @@ impl<'a> Round<'a> {
             }
         }
         let services = turns.first().map(Turn::services).transpose()?.unwrap_or_default();
-        let own = ask::<Status>(&Machine::local(), "status").map(|status| status.node_name).unwrap_or_default();
+        let own = node_name(&Machine::local()).unwrap_or_default();
         // A reboot of this machine ends the command.
         turns.sort_by_key(|turn| {
             let name = &turn.status.node_name;
@@ -128,7 +134,8 @@ impl<'a> Round<'a> {
         let names = self.names();
         for (at, turn) in self.turns.iter().enumerate() {
             let rest = &names[at + 1..];
-            self.take_turn(turn, &names[..at], report).map_err(|(exit, why)| {
+            let done: Vec<&str> = self.task.done.iter().map(String::as_str).chain(names[..at].to_vec()).collect();
+            self.take_turn(turn, &done, report).map_err(|(exit, why)| {
                 let untouched = if rest.is_empty() { "none".into() } else { rest.join(", ") };
                 (exit, format!("Stopped at {}: {why}. Nodes that were not touched: {untouched}.", names[at]))
             })?;
@@ -196,14 +203,13 @@ impl<'a> Round<'a> {
         // The time since the last turn may have brought trouble.
         let mut before = self.await_health(turn, None)?;
         // If the command breaks a service, that shows while this node can still run it.
-        let moved = self.move_services(turn, done, report)?;
+        self.move_services(turn, done, report)?;
         for errand in &self.task.before {
             self.run_errand(turn, errand, report)?;
             before = self.await_health(turn, None)?;
         }
         self.await_successors(turn)?;
-        // A service that was moved no longer fails back by itself.
-        let returning = moved.iter().filter(|service| service.failback);
+        let returning = self.returning(turn)?;
         if !self.task.reboots {
             self.step(turn, "restarting the agent", RESTART, report)?;
             let after: Status = ask(machine, "status").map_err(|why| (Exit::No, why))?;
@@ -214,14 +220,14 @@ impl<'a> Round<'a> {
             self.step(turn, "rebooting", REBOOT, report)?;
             if *name == self.own {
                 report.say("progress", "This machine is the last. Run `quorate check` when it is back.");
-                for service in returning {
+                for service in &returning {
                     report.say("progress", &format!("Then run `{}`.", move_command(service, name)));
                 }
                 return Ok(());
             }
         }
         let after = self.await_health(turn, Some(before.incarnation))?;
-        for service in returning {
+        for service in returning.iter().filter(|service| turn.may_move(service, name)) {
             self.step(
                 turn,
                 &format!("moving {} back", service.name),
@@ -234,6 +240,18 @@ impl<'a> Round<'a> {
         report
             .say("progress", &format!("{name}: runs quorate {version}, and the cluster is healthy, after {took_s} s"));
         Ok(())
+    }
+
+    /// The services that would fail back to this node, had they not been moved. An interrupted run may have moved them.
+    /// The move of an operator to a node of this round would end with that node's turn anyway.
+    fn returning(&self, turn: &Turn<'_>) -> Result<Vec<Service>, Failure> {
+        let is_of_round = |node: &str| self.names().contains(&node) || self.task.done.iter().any(|done| done == node);
+        let mut services = turn.services()?.services;
+        services.retain(|service| {
+            let Some(other) = service.moved_to.as_deref() else { return false };
+            service.failback && is_of_round(other) && service.prefers(&turn.status.node_name, other)
+        });
+        Ok(services)
     }
 
     fn step(&self, turn: &Turn<'_>, doing: &str, script: &str, report: &Report) -> Result<(), Failure> {
@@ -257,8 +275,8 @@ impl<'a> Round<'a> {
     }
 
     /// Moves the node's services to nodes that have had their turn, and sees them run there. The cluster might choose
-    /// a node that has not. Returns the services that have moved.
-    fn move_services(&self, turn: &Turn<'_>, done: &[&str], report: &Report) -> Result<Vec<Service>, Failure> {
+    /// a node that has not.
+    fn move_services(&self, turn: &Turn<'_>, done: &[&str], report: &Report) -> Result<(), Failure> {
         let name = &turn.status.node_name;
         let services = turn.services()?;
         let mut loads: Vec<(usize, &str)> =
@@ -270,9 +288,7 @@ impl<'a> Round<'a> {
                 continue;
             }
             loads.sort_unstable();
-            let may_take =
-                |to: &str| block_on(turn.machine.run(&(move_command(service, to) + " --dry-run"), ANSWER_S)).is_ok();
-            let Some((load, to)) = loads.iter_mut().find(|(_, to)| may_take(to)) else { continue };
+            let Some((load, to)) = loads.iter_mut().find(|(_, to)| turn.may_move(service, to)) else { continue };
             self.step(
                 turn,
                 &format!("moving {} to {to}", service.name),
@@ -283,14 +299,14 @@ impl<'a> Round<'a> {
             moved.push(service.clone());
         }
         if moved.is_empty() {
-            return Ok(moved);
+            return Ok(());
         }
         self.await_health(turn, None)?;
         let now = turn.services()?;
         if let Some(back) = owned_by(&now, name).find(|own| moved.iter().any(|service| service.name == own.name)) {
             return Err((Exit::No, format!("service {} has come back; `quorate events` shows why", back.name)));
         }
-        Ok(moved)
+        Ok(())
     }
 
     /// Waits until the node's turn would take no service down, except those that the plan has named.
@@ -334,6 +350,11 @@ fn ask<T: DeserializeOwned>(machine: &Machine, command: &str) -> Result<T, Strin
     let text = block_on(machine.run(&format!("quorate {command} --json || [ $? = 1 ]"), ANSWER_S));
     let answer = text.and_then(|text| serde_json::from_str(&text).map_err(|why| why.to_string()));
     answer.map_err(|why| format!("`quorate {command}` has failed on {}: {why}", machine.name()))
+}
+
+/// The name that a machine has in the cluster, according to its agent.
+pub(super) fn node_name(machine: &Machine) -> Result<String, String> {
+    ask::<Status>(machine, "status").map(|status| status.node_name)
 }
 
 /// A node's status. Its agent may not have seen yet that the configuration was installed a moment ago.

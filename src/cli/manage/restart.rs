@@ -10,12 +10,12 @@ use crate::api::report::{NodeState, Nodes};
 use crate::api::{Client, Exit};
 use crate::cli::config::running;
 use crate::cli::remote::{Machine, NoAccess, quote};
-use crate::cli::rolling::{Errand, Round, TIMEOUT_S, Task};
+use crate::cli::rolling::{Errand, Round, TIMEOUT_S, Task, node_name};
 use crate::cli::setup::lock::{Lock, NoLock};
 use crate::cli::setup::survey::FACT;
 use crate::cli::setup::{Plan, Survey};
 use crate::cli::setup::{SOURCE, Source};
-use crate::config::Cluster;
+use crate::config::{Cluster, Node};
 use crate::drv::net::udp;
 
 /// Prints the digests of the installed binary and of the one that runs.
@@ -52,7 +52,8 @@ macro_rules! rolling {
                         input: Vec::new(),
                     };
                     let before = self.before.iter().map(errand).collect();
-                    let task = Task { reboots: $reboots, before, timeout_s: self.timeout, is_off: nodes.off.clone() };
+                    let is_off = nodes.off.clone();
+                    let task = Task { reboots: $reboots, before, timeout_s: self.timeout, is_off, done: Vec::new() };
                     roll(self.options(), &nodes.cluster, nodes.machines.iter().collect(), task)?;
                     Ok("Done.".into())
                 })
@@ -97,6 +98,8 @@ struct Reached {
     off: Vec<String>,
     cluster: Box<Cluster>,
     _locks: Vec<Lock>,
+    /// A machine that has no turn, and is only locked.
+    _first: Option<Machine>,
 }
 
 impl Reached {
@@ -107,28 +110,54 @@ impl Reached {
         let (cluster, nodes) =
             running::fetch(agent, None).and_then(|it| Ok((it, agent.report::<Nodes>()?))).map_err(Stop::Failure)?;
         let online = nodes.machines().filter(|node| node.state != NodeState::Offline).map(|node| node.name.clone());
-        let off = names_of_off(options.is_off, &cluster, &online.collect::<Vec<_>>())?;
-        let mut machines =
-            hosts.iter().map(|host| Machine::connect(host)).collect::<Result<Vec<_>, _>>().map_err(String::from)?;
+        let online: Vec<String> = online.collect();
+        let off = names_of_off(options.is_off, &cluster, &online)?;
+        let source = Source(std::fs::read_to_string(SOURCE).unwrap_or_default());
+        let mut machines = Vec::new();
+        for host in hosts {
+            machines.push(Machine::connect(host).map_err(String::from)?);
+        }
         if hosts.is_empty() {
-            let source = Source(std::fs::read_to_string(SOURCE).unwrap_or_default());
-            let others = cluster.nodes.iter().filter(|node| !node.addresses.iter().any(|it| udp::is_local(it.ip)));
-            for node in others.filter(|node| !off.iter().any(|name| node.name == **name)) {
-                machines.push(Machine::connect(&source.login(node)).map_err(|why| match why {
-                    NoAccess::Absent(why) => format!("{why} {}", refusal_of_missing(&node.name)),
-                    NoAccess::Refused(why) => why,
-                })?);
+            let mut awake: Vec<_> = cluster.nodes.iter().filter(|it| !off.iter().any(|off| it.name == **off)).collect();
+            awake.sort_by_key(|node| is_local(node));
+            for node in awake {
+                machines.push(reach(node, &source)?);
             }
-            machines.push(Machine::local());
         }
-        let mut locks = Vec::new();
+        let mut reached = Reached { machines, off, cluster, _locks: Vec::new(), _first: None };
         if !options.consent.dry_run {
-            for machine in &machines {
-                locks.push(Lock::take(machine).map_err(|(NoLock::Held(why) | NoLock::Failed(why))| why)?);
-            }
+            reached.lock(&online, &source)?;
         }
-        Ok(Reached { machines, off, cluster, _locks: locks })
+        Ok(reached)
     }
+
+    /// Two commands that name different machines must meet too. So each also locks the first node that is online.
+    fn lock(&mut self, online: &[String], source: &Source) -> Result<(), String> {
+        let first = self.cluster.nodes.iter().find(|node| online.iter().any(|name| node.name == **name));
+        if let Some(first) = first
+            && !self.machines.iter().any(|machine| node_name(machine).is_ok_and(|name| first.name == *name))
+        {
+            self._first = Some(reach(first, source)?);
+        }
+        for machine in self.machines.iter().chain(&self._first) {
+            self._locks.push(Lock::take(machine).map_err(|(NoLock::Held(why) | NoLock::Failed(why))| why)?);
+        }
+        Ok(())
+    }
+}
+
+fn is_local(node: &Node) -> bool {
+    node.addresses.iter().any(|address| udp::is_local(address.ip))
+}
+
+fn reach(node: &Node, source: &Source) -> Result<Machine, String> {
+    if is_local(node) {
+        return Ok(Machine::local());
+    }
+    Machine::connect(&source.login(node)).map_err(|why| match why {
+        NoAccess::Absent(why) => format!("{why} {}", refusal_of_missing(&node.name)),
+        NoAccess::Refused(why) => why,
+    })
 }
 
 /// Refuses if a process would keep one of these machines from unmounting.
@@ -169,16 +198,18 @@ impl UpgradeCluster {
         let packages = packages.collect::<Result<Vec<_>, _>>().map_err(|why| Stop::Failure((Exit::Usage, why)))?;
         let digest = packages[0].digest_of_binary().map_err(|why| Stop::Failure((Exit::Usage, why)))?;
         let nodes = Reached::log_in(self.options(), &[])?;
-        let mut due = Vec::new();
+        let (mut due, mut done) = (Vec::new(), Vec::new());
         for machine in &nodes.machines {
             let digests = block_on(machine.run(DIGESTS, 120))?;
             if digests.lines().filter(|line| line.starts_with(&digest)).count() < 2 {
                 due.push(machine);
+            } else {
+                done.push(node_name(machine)?);
             }
         }
         if !due.is_empty() {
             let (before, is_off) = (vec![install(&packages)], nodes.off.clone());
-            let task = Task { reboots: self.reboot, before, timeout_s: self.timeout, is_off };
+            let task = Task { reboots: self.reboot, before, timeout_s: self.timeout, is_off, done };
             roll(self.options(), &nodes.cluster, due, task)?;
         }
         Ok(match nodes.off.join(", ") {

@@ -4,7 +4,7 @@
 use std::fs;
 use std::process::Command;
 
-use quorate::api::report::CommittedView;
+use quorate::api::report::{CommittedView, Services};
 
 use super::setup::{Machines, Running};
 use crate::support::process::{Agent, wait_until};
@@ -88,6 +88,10 @@ fn a_command_applies_no_other_change_and_runs_alone() {
     for command in ["cluster stop", "cluster restart", "setup"] {
         machines.expect(&format!("{command} --yes"), 1, &["Another quorate command is changing n2"]);
     }
+    drop(lock);
+    let lock = fs::File::open(machines.0.0.join("n1-run/command.lock")).unwrap();
+    lock.lock().unwrap();
+    machines.expect("cluster restart n2 --yes", 1, &["Another quorate command is changing"]);
 }
 
 #[test]
@@ -175,6 +179,32 @@ fn a_node_that_is_off_is_removed_on_the_word_of_the_operator() {
     machines.expect("node remove n2 --yes --is-off n2", 0, &["must stay off"]);
     machines.expect("node remove n2 --yes --is-off n2", 0, &["n2 is not a node"]);
     machines.await_health(&["n1"]);
+}
+
+/// An interrupted run has upgraded n2, and has moved `web` there.
+#[test]
+fn a_repeated_upgrade_tries_the_services_on_the_nodes_that_are_done() {
+    let service = |name: &str, keys: &str, port: u16| {
+        let resource = format!(r#"resource = [{{ kind = "port", port = {port} }}]"#);
+        format!("[[service]]\nname = \"{name}\"\nnodes = [\"n1\", \"n2\"]\n{keys}\n{resource}\n")
+    };
+    let services = service("db", "", 8001) + &service("web", "failback = true", 8002);
+    let Some(Running { machines, .. }) = &Running::new("a_repeated_upgrade_tries", &services) else { return };
+    machines.stand_in("systemctl", SYSTEMCTL);
+    machines.stand_in("dpkg-deb", "echo quorate");
+    machines.stand_in("dpkg", "[ $1 = -L ] || quorate services --json >/etc/seen");
+    // The package is read from a pipe. The machines have no installed binary, so n2 tells two digests at once.
+    let digests =
+        "if [ -p /dev/stdin ]; then cat >/dev/null; echo new; elif [ $(uname -n) = n2 ]; then echo 'new\\nnew'; fi";
+    machines.stand_in("sha256sum", digests);
+    machines.run("n1", "echo >next.deb; quorate service move db n1 --yes && quorate service move web n2 --yes");
+    machines.expect("cluster upgrade next.deb --yes", 0, &["restarts the agent on n1, in this order"]);
+    let owners = |json: String| {
+        let services: Services = serde_json::from_str(&json).unwrap();
+        ["db", "web"].map(|name| services.named(name).unwrap().owner.clone().unwrap())
+    };
+    assert_eq!(owners(machines.run("n1", "cat /etc/seen")), ["n2", "n2"]);
+    assert_eq!(owners(machines.run("n1", "quorate services --json")), ["n2", "n1"]);
 }
 
 #[test]
