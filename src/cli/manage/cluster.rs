@@ -228,21 +228,30 @@ pub(super) fn destroy(machines: &[Survey], cluster: &Cluster, plan: &mut Plan) {
     let clear = |path: String| keys("clear-keys", &path, cluster) + "\n";
     let command = cluster.data.iter().filter_map(|disk| own.paths_to(&disk.device).pop()).map(clear).collect();
     plan.on(0, "Clear the reservations", Action::Finish, command);
-    // Nothing may activate them at a boot: each machine would do that.
-    for [group, ..] in own.all("volume-group").into_iter().map(fields::<3>).filter(|[.., locks]| *locks == "dlm") {
-        if cluster.data.iter().any(|disk| own.group_of(&disk.device) == Some(group)) {
-            // LVM changes a lock type only with that setting, which the machine has just forgotten.
-            let command = format!(
-                "vgchange --config {USE_LVMLOCKD} --yes --lock-type none --lock-opt force {0}\n\
-                 vgchange --setautoactivation n {0}",
-                quote(group)
-            );
-            plan.on(0, &format!("Let the volume group {group} work without a cluster"), Action::Finish, command);
-        }
-    }
+    unshare_groups(own, cluster, plan);
     // This machine's file is the last, since a second run begins with it.
     plan.on_each(machines, "Delete the cluster's secret", Action::Run, &|machine| {
         (!machine.host.is_empty()).then(forget::source)
     });
     plan.on(0, "Delete the cluster's secret here", Action::Run, forget::source());
+}
+
+/// Adds the steps that turn the shared volume groups into ordinary ones.
+fn unshare_groups(own: &Survey, cluster: &Cluster, plan: &mut Plan) {
+    for [group, _, locks] in own.all("volume-group").into_iter().map(fields) {
+        // An interrupted run may have changed only the lock type.
+        let was_shared = own.all(&format!("logical-volume {group}")).iter().any(|volume| volume.contains("all-nodes"));
+        let is_on_data_disks = cluster.data.iter().any(|disk| own.group_of(&disk.device) == Some(group));
+        if !is_on_data_disks || (locks != "dlm" && !was_shared) {
+            continue;
+        }
+        let (quoted, mut command) = (quote(group), String::new());
+        if locks == "dlm" {
+            // LVM changes a lock type only with that setting, which the machine has just forgotten.
+            command += &format!("vgchange --config {USE_LVMLOCKD} --yes --lock-type none --lock-opt force {quoted}\n");
+        }
+        // Otherwise each machine would activate the group at its boot.
+        command += &format!("vgchange --setautoactivation n {quoted}");
+        plan.on(0, &format!("Let the volume group {group} work without a cluster"), Action::Finish, command);
+    }
 }

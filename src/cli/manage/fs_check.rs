@@ -68,10 +68,18 @@ impl CheckFileSystem {
             session.plan.warn(format!("{off} must stay off until the check has ended, or it would mount {directory}."));
         }
         session.carry_out()?;
-        Ok(match fsck {
+        let mut words = match fsck {
             Fsck::None => format!("{directory} is mounted again."),
             Fsck::Read | Fsck::Repair => format!("{directory} has no errors now, and is mounted again."),
-        })
+        };
+        if !session.off.is_empty() {
+            let off = session.off.join(", ");
+            words += &format!(
+                " If an earlier check has masked the mount on {off}, run `quorate fs check {directory} --cancel` when \
+                 {off} is back."
+            );
+        }
+        Ok(words)
     }
 }
 
@@ -160,8 +168,10 @@ fn unmount(
             directories.push(line.field_of_directory());
         }
     }
-    let services: Vec<Service> = cluster.services.iter().filter(|service| requires(service, &directories)).collect();
-    let quiesce = Quiesce { directories: Some(directories), services: &services };
+    let mounts = Quiesce { directories: Some(directories.clone()), services: &[] };
+    let is_concerned = |service: &Service| requires(service, &directories) || mounts.stops_a_unit_of(service, machines);
+    let services: Vec<Service> = cluster.services.iter().filter(is_concerned).collect();
+    let quiesce = Quiesce { services: &services, ..mounts };
     machines.iter().for_each(|machine| quiesce.refuse_users(machine, plan));
     plan.downtime.push(format!("{directory} is unmounted on all nodes until the check has ended."));
     plan.downtime.extend(quiesce.downtime(machines));

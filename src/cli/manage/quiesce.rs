@@ -31,7 +31,21 @@ impl Quiesce<'_> {
     }
 
     fn is_of_a_service(&self, unit: &str) -> bool {
-        self.services.iter().flat_map(Service::kinds).any(|kind| matches!(kind, Kind::Unit(own) if own == unit))
+        self.services.iter().any(|service| has_unit(service, unit))
+    }
+
+    /// Whether one of the services runs on this machine, and has a script.
+    fn stops_a_script(&self, machine: &Survey) -> bool {
+        let reported: Services = serde_json::from_str(machine.one("services")).unwrap_or_default();
+        let owner = |service: &Service| reported.named(&service.name)?.owner.as_deref();
+        let here = self.services.iter().filter(|service| owner(service) == Some(machine.name()));
+        here.flat_map(Service::kinds).any(|kind| matches!(kind, Kind::Agent { .. } | Kind::Program(_)))
+    }
+
+    /// Whether systemd would stop a unit of this service together with the mounts.
+    pub fn stops_a_unit_of(&self, service: &Service, machines: &[Survey]) -> bool {
+        let mut dependents = machines.iter().flat_map(|machine| self.facts(machine, "dependent"));
+        dependents.any(|(_, rest)| has_unit(service, fields::<2>(rest)[0]))
     }
 
     /// Refuses if a process or the kernel would still use a file system after its units and services have stopped.
@@ -50,8 +64,7 @@ impl Quiesce<'_> {
             }
         }
         // A script may have made the export or the loop device, and would take it back.
-        let is_script = |kind: Kind| matches!(kind, Kind::Agent { .. } | Kind::Program(_));
-        if !self.services.iter().flat_map(Service::kinds).any(is_script) {
+        if !self.stops_a_script(machine) {
             for (directory, rest) in self.facts(machine, "holder") {
                 let [unit, holder] = fields(rest);
                 if !dependents.contains(&unit) && !self.is_of_a_service(unit) {
@@ -89,6 +102,10 @@ impl Quiesce<'_> {
         units.dedup();
         (!units.is_empty()).then(|| format!("These units stop too: {}.", units.join(", ")))
     }
+}
+
+fn has_unit(service: &Service, unit: &str) -> bool {
+    service.kinds().any(|kind| matches!(kind, Kind::Unit(own) if own == unit))
 }
 
 /// The command that adds names to a file, which lists what a command has stopped and has to start again.

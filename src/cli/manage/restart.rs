@@ -164,7 +164,8 @@ fn reach(node: &Node, source: &Source) -> Result<Machine, String> {
 fn check_users(cluster: &Cluster, machines: &[&Machine]) -> Result<(), String> {
     let (services, mut plan): (Vec<_>, _) = (cluster.services.iter().collect(), Plan::default());
     for machine in machines {
-        let facts = block_on(machine.run(&[FACT, "exec 2>/dev/null\n", quiesce::FACTS, "true"].concat(), 120))?;
+        let facts =
+            block_on(machine.run(&[FACT, "exec 2>/dev/null; agent=runs\n", quiesce::FACTS, "true"].concat(), 120))?;
         Quiesce { directories: None, services: &services }.refuse_users(&Survey::parse("", &facts), &mut plan);
     }
     plan.problems.pop().map_or(Ok(()), |problem| Err(problem.text))

@@ -137,6 +137,11 @@ impl Session {
                 plan.refuse(format!("{name} has a newer list of nodes. Run `quorate setup` there first."));
             }
         }
+        for why in &hosts.hanging {
+            plan.refuse(format!(
+                "{why} That machine is not off, since it has accepted a login. Fix it, or switch it off."
+            ));
+        }
         let online: Vec<String> = hosts.surveys.iter().flat_map(Survey::online).collect();
         // `--is-off` may name a node that an interrupted run has removed already.
         let is_known = |word: &&String| find_node(cluster, word).is_ok() || !self.off.is_empty();

@@ -201,8 +201,25 @@ fn a_holder_in_the_kernel_is_named_unless_something_ends_it() {
     let export = "holder /storage nfs-server.service an NFS export";
     refused(stop(export, ""), "On n2, an NFS export uses /storage");
     stop(&format!("{export}; dependent /storage nfs-server.service active"), "").unwrap();
-    for resource in ["kind = 'unit', unit = 'nfs-server.service'", "kind = 'agent', agent = 'heartbeat:exportfs'"] {
-        stop(export, &format!("[[service]]\nname = 'nfs'\nresource = [{{ {resource} }}]")).unwrap();
+    let service = |resource: &str| format!("[[service]]\nname = 'nfs'\nresource = [{{ {resource} }}]");
+    stop(export, &service("kind = 'unit', unit = 'nfs-server.service'")).unwrap();
+    let beside_script = |owner: &str| {
+        let report = format!(r#"{{"services":[{{"name":"nfs","owner":"{owner}","enabled":true,"frozen":false}}]}}"#);
+        stop(&format!("{export}; services {report}"), &service("kind = 'agent', agent = 'heartbeat:exportfs'"))
+    };
+    beside_script("n2").unwrap();
+    refused(beside_script("n1"), "an NFS export");
+}
+
+#[test]
+fn a_check_stops_the_service_whose_unit_needs_the_mount() {
+    let service = "[[service]]\nname = 'db'\nresource = [{ kind = 'unit', unit = 'db.service' }]";
+    let report = r#"services {"services":[{"name":"db","enabled":true,"frozen":false}]}"#;
+    for (facts, stops) in
+        [("dependent /storage db.service active", true), ("dependent /storage a.service active", false)]
+    {
+        let plan = world(0, &format!("{report}; {facts}"), service).check(Fsck::Read).unwrap();
+        assert_eq!(find(&plan, "service stop db").is_some(), stops);
     }
 }
 
@@ -239,6 +256,8 @@ fn no_node_leaves_before_all_have_unmounted_and_the_reservations_outlast_them() 
     let erasers = ["wipefs", "mkfs", "lvremove", "vgremove", "qdisk format", "confirm-off", "replace-slot", "give-up"];
     assert!(erasers.iter().all(|word| find(&plan, word).is_none()));
     refused(world(0, "foreign-keys data2", "").with(cluster::destroy), "data2 has a key of another cluster");
+    let half_done = world(0, "-volume-group; volume-group shared 1000000000", "").with(cluster::destroy).unwrap();
+    assert!(find(&half_done, "--setautoactivation n").is_some() && find(&half_done, "--lock-type").is_none());
     let newer = r#"agent {"cluster":"shop","active":{"version":2,"digest":0}}"#;
     refused(world(1, newer, "").with(cluster::destroy), "change of the configuration is not complete");
     refused(world(1, "-active", "").with(cluster::pause), "n2 cannot unmount");

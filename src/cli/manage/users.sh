@@ -19,6 +19,18 @@ dependents() {
 		dependents "$unit"
 	done
 }
+
+# Prints /proc/PID for each process with a copy of the shared mount $1 that an unmount
+# does not reach, as in a container: the copy is private, or in another place.
+containers() {
+	grep -HE ' - (gfs2|ocfs2) ' /proc/[0-9]*/mountinfo | field=$1 awk '
+		NR == FNR { own[$1]; places[$3, $5]; if ($5 == ENVIRON["field"]) device = $3; next }
+		{ split($1, name, "[/:]") }
+		$3 != device || name[5] in own { next }
+		!(($3, $5) in places && / (master|shared):/) { print "/proc/" name[3] }
+	' /proc/self/mountinfo -
+}
+
 {
 	cut -d ' ' -f 2 /run/quorate/fstab
 	awk '$3 == "gfs2" || $3 == "ocfs2" { print $2 }' /proc/mounts
@@ -34,8 +46,11 @@ dependents() {
 	done
 	# The links are only read. A look into the file system could hang.
 	pattern=$(printf %s "$directory" | sed 's/[][*?\\]/\\&/g')
-	find /proc/[0-9]*/cwd /proc/[0-9]*/root /proc/[0-9]*/exe /proc/[0-9]*/fd /proc/[0-9]*/map_files \
-		-maxdepth 1 \( -lname "$pattern" -o -lname "$pattern/*" \) | cut -d / -f 3 | uniq | sort -un |
+	{
+		find /proc/[0-9]*/cwd /proc/[0-9]*/root /proc/[0-9]*/exe /proc/[0-9]*/fd /proc/[0-9]*/map_files \
+			-maxdepth 1 \( -lname "$pattern" -o -lname "$pattern/*" \)
+		containers "$field"
+	} | cut -d / -f 3 | uniq | sort -un |
 		while read -r pid; do
 			cgroup=$(sed -n 's/^0:://p' "/proc/$pid/cgroup") && name=$(cat "/proc/$pid/comm") || continue
 			fact "user $field $pid ${cgroup:-/} $name"

@@ -17,6 +17,8 @@ use crate::resource::unit::OWNED;
 pub(in crate::cli) struct Hosts {
     pub links: Vec<Machine>,
     pub surveys: Vec<Survey>,
+    /// The complaints about machines that have accepted a login, and then failed. Those are not off.
+    pub hanging: Vec<String>,
     visit: Visit,
     locks: Vec<Lock>,
 }
@@ -54,7 +56,7 @@ impl Hosts {
                 || host.parse().is_ok_and(|ip| own.address(ip).is_some())
         };
         let others: Vec<String> = given.iter().filter(|host| !is_own(host)).cloned().collect();
-        let mut hosts = Hosts { links: vec![local], surveys: vec![own], visit, locks };
+        let mut hosts = Hosts { links: vec![local], surveys: vec![own], hanging: Vec::new(), visit, locks };
         hosts.add(&others).into_iter().for_each(|why| plan.refuse(why.into()));
         Ok(hosts)
     }
@@ -211,8 +213,12 @@ impl Hosts {
         for (link, outcome) in links.into_iter().zip(outcomes) {
             match outcome {
                 Ok(output) => failures.extend(self.push(link, &output).map_err(NoAccess::Refused).err()),
-                // A machine that hangs is as good as off.
-                Err(why) => failures.push(NoAccess::Absent(cannot_survey(link.name(), &why))),
+                // A change of the configuration can do without such a machine.
+                Err(why) => {
+                    let complaint = cannot_survey(link.name(), &why);
+                    self.hanging.push(complaint.clone());
+                    failures.push(NoAccess::Absent(complaint));
+                }
             }
         }
         failures
@@ -223,7 +229,10 @@ impl Hosts {
             NoAccess::Refused(why) => {
                 NoAccess::Refused(format!("{why} Also make sure that no machine is named twice."))
             }
-            absent => absent,
+            NoAccess::Absent(why) => {
+                self.hanging.push(why.clone());
+                NoAccess::Absent(why)
+            }
         })?;
         self.locks.extend(lock);
         Ok(link)

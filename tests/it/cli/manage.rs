@@ -175,6 +175,10 @@ fn a_node_removes_itself_and_another_one_finishes_that() {
 fn a_node_that_is_off_is_removed_on_the_word_of_the_operator() {
     let Some(Running { machines, .. }) = &running("a_node_that_is_off_is_removed") else { return };
     machines.run("n2", "quorate leave --yes");
+    for failing in ["command.lock", "uname"] {
+        fs::write(machines.0.0.join("n2/login"), format!("case $1 in *{failing}*) exit 1; esac")).unwrap();
+        machines.expect("node remove n2 --yes --is-off n2", 1, &["has accepted a login"]);
+    }
     fs::write(machines.0.0.join("n2/login"), "echo No route to host >&2; exit 255").unwrap();
     machines.expect("node remove n2 --yes --is-off n2", 0, &["must stay off"]);
     machines.expect("node remove n2 --yes --is-off n2", 0, &["n2 is not a node"]);
