@@ -234,9 +234,6 @@ pub struct Service {
     pub frozen: bool,
     #[serde(default)]
     pub failback: bool,
-    /// The nodes that may run it, the most preferred first.
-    #[serde(default)]
-    pub nodes: Vec<String>,
     pub moved_to: Option<String>,
     #[serde(default)]
     pub strays: Vec<u8>,
@@ -247,13 +244,6 @@ pub struct Service {
     pub warned: Vec<u8>,
     #[serde(default)]
     pub obstacles: Vec<Obstacle>,
-}
-
-impl Service {
-    /// Whether the configuration names `node` before `other`.
-    pub fn prefers(&self, node: &str, other: &str) -> bool {
-        self.nodes.iter().take_while(|it| *it != other).any(|it| it == node)
-    }
 }
 
 #[derive(Debug, Clone, Deserialize)]

@@ -13,6 +13,7 @@ use super::setup::report::Report;
 use super::term::Wait;
 use crate::api::report::{Health, NodeState, Nodes, Reason, Service, Services, Status};
 use crate::api::{Exit, Failure};
+use crate::config::Cluster;
 use crate::health::Trouble;
 use crate::ui::messages::Count;
 
@@ -81,6 +82,7 @@ impl Turn<'_> {
 /// All turns, in their order.
 pub(super) struct Round<'a> {
     task: Task,
+    cluster: &'a Cluster,
     turns: Vec<Turn<'a>>,
     /// As they were at the start.
     services: Services,
@@ -90,7 +92,7 @@ pub(super) struct Round<'a> {
 
 impl<'a> Round<'a> {
     /// Orders the machines, or refuses to begin.
-    pub fn plan(machines: Vec<&'a Machine>, task: Task) -> Result<Round<'a>, Failure> {
+    pub fn plan(cluster: &'a Cluster, machines: Vec<&'a Machine>, task: Task) -> Result<Round<'a>, Failure> {
         let mut turns = Vec::<Turn<'_>>::new();
         for machine in machines {
             let status = fresh_status(machine).map_err(|why| (Exit::No, why))?;
@@ -109,7 +111,7 @@ impl<'a> Round<'a> {
             let name = &turn.status.node_name;
             (task.reboots && *name == own, owned_by(&services, name).count())
         });
-        let round = Round { task, turns, services, own };
+        let round = Round { task, cluster, turns, services, own };
         round.check().map_err(|why| (Exit::No, format!("The nodes cannot restart now: {why}.")))?;
         Ok(round)
     }
@@ -249,9 +251,16 @@ impl<'a> Round<'a> {
         let mut services = turn.services()?.services;
         services.retain(|service| {
             let Some(other) = service.moved_to.as_deref() else { return false };
-            service.failback && is_of_round(other) && service.prefers(&turn.status.node_name, other)
+            service.failback && is_of_round(other) && self.prefers(service, &turn.status.node_name, other)
         });
         Ok(services)
+    }
+
+    /// Whether the `nodes` of the service have `node` before `other`.
+    fn prefers(&self, service: &Service, node: &str, other: &str) -> bool {
+        let Some(configured) = self.cluster.services.iter().find(|it| it.name == *service.name) else { return false };
+        let names = configured.nodes.iter().filter_map(|id| self.cluster.node(*id)).map(|it| it.name.as_str());
+        names.take_while(|name| *name != other).any(|name| name == node)
     }
 
     fn step(&self, turn: &Turn<'_>, doing: &str, script: &str, report: &Report) -> Result<(), Failure> {

@@ -99,7 +99,7 @@ struct Reached {
     cluster: Box<Cluster>,
     _locks: Vec<Lock>,
     /// A machine that has no turn, and is only locked.
-    _first: Option<Machine>,
+    first: Option<Machine>,
 }
 
 impl Reached {
@@ -124,7 +124,7 @@ impl Reached {
                 machines.push(reach(node, &source)?);
             }
         }
-        let mut reached = Reached { machines, off, cluster, _locks: Vec::new(), _first: None };
+        let mut reached = Reached { machines, off, cluster, _locks: Vec::new(), first: None };
         if !options.consent.dry_run {
             reached.lock(&online, &source)?;
         }
@@ -137,9 +137,9 @@ impl Reached {
         if let Some(first) = first
             && !self.machines.iter().any(|machine| node_name(machine).is_ok_and(|name| first.name == *name))
         {
-            self._first = Some(reach(first, source)?);
+            self.first = Some(reach(first, source)?);
         }
-        for machine in self.machines.iter().chain(&self._first) {
+        for machine in self.machines.iter().chain(&self.first) {
             self._locks.push(Lock::take(machine).map_err(|(NoLock::Held(why) | NoLock::Failed(why))| why)?);
         }
         Ok(())
@@ -180,7 +180,7 @@ fn roll(options: Options<'_>, cluster: &Cluster, machines: Vec<&Machine>, task: 
         (false, Some(errand)) if !errand.input.is_empty() => "Installs the package and restarts the agent on",
         (false, _) => "Restarts the agent on",
     };
-    let (round, report) = (Round::plan(machines, task).map_err(Stop::Failure)?, options.consent.report());
+    let (round, report) = (Round::plan(cluster, machines, task).map_err(Stop::Failure)?, options.consent.report());
     report.say("plan", &format!("{what} {}, in this order.", round.names().join(", ")));
     let each = "Each node in turn unmounts the shared storage, and its services move.".to_owned();
     report.downtime(&[vec![each], round.losses()].concat());

@@ -347,11 +347,16 @@ impl Planner<'_> {
         machine.has("member") && self.runs_older(machine)
     }
 
-    /// A change that one member refuses would stay pending on the others.
+    /// A change that one member refuses would stay pending on the others, and in their files.
     fn examine(&self, plan: &mut Plan) {
+        let applies = self.machines.iter().find(|machine| self.is_behind(machine));
         plan.on_each(self.machines, "Let each member examine the change", Action::SendSource, &|machine| {
-            let examines = self.is_behind(machine) && node_of(self.cluster, machine).is_some();
-            examines.then(|| "cat | quorate config check /dev/stdin --running".into())
+            let ask = |words: &str| format!("printf '%s\\n' \"$text\" | quorate config {words}\n");
+            let mut command = "text=$(cat)\n".to_owned() + &ask("check /dev/stdin --running");
+            if applies.is_some_and(|it| it.host == machine.host) {
+                command += &ask("apply /dev/stdin --dry-run");
+            }
+            (self.is_behind(machine) && node_of(self.cluster, machine).is_some()).then_some(command)
         });
     }
 

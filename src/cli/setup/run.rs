@@ -143,9 +143,10 @@ fn compare(step: &Step, outputs: &[String], machines: &[Survey]) -> Result<(), S
 }
 
 /// The restarts of a step, or the reason why they cannot begin.
-pub(in crate::cli) fn restarts<'a>(step: &Step, hosts: &'a Hosts, goal: &Goal) -> Result<Round<'a>, String> {
+pub(in crate::cli) fn restarts<'a>(step: &Step, hosts: &'a Hosts, goal: &'a Goal) -> Result<Round<'a>, String> {
     let machines = step.commands.iter().map(|(at, _)| &hosts.links[*at]).collect();
-    Round::plan(machines, Task { is_off: goal.is_off.clone(), ..Task::default() }).map_err(|(_, why)| why)
+    let cluster = goal.cluster.as_deref().ok_or("There is no valid configuration.")?;
+    Round::plan(cluster, machines, Task { is_off: goal.is_off.clone(), ..Task::default() }).map_err(|(_, why)| why)
 }
 
 /// Makes the GFS2 of a cluster that has just formed.
