@@ -197,10 +197,10 @@ fn a_repeated_upgrade_tries_the_services_on_the_nodes_that_are_done() {
     machines.stand_in("systemctl", SYSTEMCTL);
     machines.stand_in("dpkg-deb", "echo quorate");
     machines.stand_in("dpkg", "[ $1 = -L ] || quorate services --json >/etc/seen");
-    // The package is read from a pipe. The machines have no installed binary, so n2 tells two digests at once.
-    let digests =
-        "if [ -p /dev/stdin ]; then cat >/dev/null; echo new; elif [ $(uname -n) = n2 ]; then echo 'new\\nnew'; fi";
-    machines.stand_in("sha256sum", digests);
+    machines.stand_in("sha256sum", "cat >/dev/null; echo new");
+    // No machine has an installed binary, so n2 is made to tell the digests of the package.
+    let tells = "s|sha256sum </usr/sbin/quorate|echo new; echo new|";
+    fs::write(machines.0.0.join("n2/login"), format!(r#"set -- "$(printf %s "$1" | sed '{tells}')""#)).unwrap();
     machines.run("n1", "echo >next.deb; quorate service move db n1 --yes && quorate service move web n2 --yes");
     machines.expect("cluster upgrade next.deb --yes", 0, &["restarts the agent on n1, in this order"]);
     let owners = |json: String| {
