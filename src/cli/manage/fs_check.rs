@@ -20,6 +20,8 @@ use crate::drv::mount::fstab;
 use crate::resource::unit;
 
 const FACTS: &str = concat!(include_str!("../setup/volumes.sh"), include_str!("users.sh"));
+/// The script that runs fsck.gfs2, and succeeds if the file system may be mounted.
+pub(super) const FSCK: &str = include_str!("fsck.sh");
 
 planned! {
     /// Unmount a GFS2 on all nodes, check it with fsck.gfs2, and mount it again. If the check finds errors or is
@@ -70,7 +72,7 @@ impl CheckFileSystem {
         session.carry_out()?;
         let mut words = match fsck {
             Fsck::None => format!("{directory} is mounted again."),
-            Fsck::Read | Fsck::Repair => format!("{directory} has no errors now, and is mounted again."),
+            Fsck::Read | Fsck::Repair => format!("{directory} has no damage now, and is mounted again."),
         };
         if !session.off.is_empty() {
             let off = session.off.join(", ");
@@ -216,20 +218,13 @@ fn to_cancel(directory: &str) -> String {
     format!("To mount it as it is: quorate fs check {directory} --cancel")
 }
 
-/// fsck writes to a file, since it must not end with the connection. It exits with 1 if it has repaired something, and
-/// with 4 if errors remain (fsck.gfs2(8)).
 fn fsck_command(device: &str, directory: &str, fsck: Fsck) -> String {
-    let (option, good, errors) = match fsck {
-        Fsck::Repair => ("-y", "0 | 1", "Errors remain after the repair.".to_owned()),
-        _ => ("-n", "0", format!("The check has found errors. To repair them: quorate fs check {directory} --repair")),
+    let (option, errors) = match fsck {
+        Fsck::Repair => ("-y", "Errors remain after the repair.".to_owned()),
+        _ => ("-n", format!("The check has found errors. To repair them: quorate fs check {directory} --repair")),
     };
     format!(
-        "log=/var/log/quorate-fsck.log; : >$log; blockdev --flushbufs {0}\n\
-         fsck.gfs2 {option} {0} >$log 2>&1 </dev/null &\n\
-         tail -n +1 -f --pid $! $log || true\n\
-         wait $! && code=0 || code=$?\n\
-         case $code in\n  {good}) exit 0 ;;\n  4) echo {1} ;;\n  *) echo \"fsck.gfs2 has failed with code $code.\" ;;\n\
-         esac >&2\necho {2} >&2; false",
+        "device={} option={option} log=/var/log/quorate-fsck.log\nerrors={}\ncancel={}\n{FSCK}",
         quote(device),
         quote(&errors),
         quote(&to_cancel(directory))

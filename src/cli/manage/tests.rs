@@ -158,7 +158,7 @@ fn each_layer_grows_only_after_all_nodes_agree_on_the_one_below() {
 
 #[test]
 fn a_check_only_reads_and_follows_the_masks() {
-    for (fsck, command) in [(Fsck::Read, "fsck.gfs2 -n"), (Fsck::Repair, "fsck.gfs2 -y")] {
+    for (fsck, command) in [(Fsck::Read, "option=-n"), (Fsck::Repair, "option=-y")] {
         // A node without an agent could boot meanwhile.
         let plan = world(1, "-member; -agent; -mounted", "").check(fsck).unwrap();
         follows_on_all(&plan, command, "/sys/kernel/dlm/storage");
@@ -167,6 +167,34 @@ fn a_check_only_reads_and_follows_the_masks() {
     }
     refused(world(1, "own-unit /storage", "").check(Fsck::Read), "cannot be masked");
     refused(world(1, "gfs2 /other /dev/dm-3 shop:storage", "").check(Fsck::Read), "also has this file system");
+}
+
+#[test]
+fn only_a_good_result_of_fsck_lets_the_file_system_be_mounted() {
+    // As fsck.gfs2 3.6 prints them.
+    let totals = "The statfs file is wrong:\n\nCurrent statfs values:\nblocks:  9 (0x9)\nfree:    5 (0x5)\n\
+                  dinodes: 3 (0x3)\nThe statfs file was not fixed.\n";
+    let link = "Link count inconsistent for inode 2339 (0x923) has 7 but fsck found 2.\n";
+    for (option, code, complaints, is_good) in [
+        ("-n", 0, "", true),
+        ("-n", 4, totals, true),
+        ("-n", 4, link, false),
+        ("-n", 4, &format!("{link}{totals}"), false),
+        ("-n", 4, "", false),
+        ("-n", 8, totals, false),
+        ("-n", 1, link, false),
+        ("-y", 1, link, true),
+        ("-y", 4, totals, false),
+    ] {
+        let script = format!(
+            r#"set -e; option={option}; log=$(mktemp); trap 'rm $log $log.errors' EXIT
+            blockdev() {{ :; }}; tail() {{ :; }}; stand_in() {{ printf %s "$0" >&2; return {code}; }}
+            {}"#,
+            fs_check::FSCK.replace("\nfsck.gfs2 ", "\nstand_in ")
+        );
+        let output = std::process::Command::new("sh").args(["-c", &script, complaints]).output().unwrap();
+        assert_eq!(output.status.success(), is_good, "{option} {code} {complaints}");
+    }
 }
 
 #[test]
