@@ -21,13 +21,19 @@ dependents() {
 }
 
 # Prints /proc/PID for each process with a copy of the shared mount $1 that an unmount
-# does not reach, as in a container: the copy is private, or in another place.
+# does not reach, as in a container: the copy is private, or was bound to another name.
+# A copy of the whole tree, such as /host/storage, follows the unmount.
 containers() {
 	grep -HE ' - (gfs2|ocfs2) ' /proc/[0-9]*/mountinfo | field=$1 awk '
-		NR == FNR { own[$1]; places[$3, $5]; if ($5 == ENVIRON["field"]) device = $3; next }
+		function is_in_place(at, id) {
+			for (id in places)
+				if (devices[id] == device && substr(at, length(at) - length(places[id]) + 1) == places[id])
+					return 1
+		}
+		NR == FNR { devices[$1] = $3; places[$1] = $5; if ($5 == ENVIRON["field"]) device = $3; next }
 		{ split($1, name, "[/:]") }
-		$3 != device || name[5] in own { next }
-		!(($3, $5) in places && / (master|shared):/) { print "/proc/" name[3] }
+		$3 != device || name[5] in places { next }
+		!(is_in_place($5) && / (master|shared):/) { print "/proc/" name[3] }
 	' /proc/self/mountinfo -
 }
 
