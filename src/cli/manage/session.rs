@@ -125,8 +125,13 @@ impl Session {
 
     /// Refuses unless each node has answered or is off, and each machine is the node that it should be.
     fn check_nodes(&mut self, is_off: &[String], further: &[String], absent: Vec<String>) -> Result<(), String> {
-        let Session { hosts, cluster, plan, .. } = self;
-        checks::ownership(&hosts.surveys, Some(cluster), plan);
+        let Session { hosts, cluster, plan, source, .. } = self;
+        // During a change of the secret, the other nodes may boot with the file's secret already.
+        let mut by_file = Plan::default();
+        checks::ownership(&hosts.surveys, source.cluster().ok().as_deref(), &mut by_file);
+        if by_file.is_refused() {
+            checks::ownership(&hosts.surveys, Some(cluster), plan);
+        }
         for machine in hosts.surveys.iter().filter(|machine| !further.contains(&machine.host)) {
             let name = machine.name();
             if node_of(cluster, machine).is_none() {

@@ -32,7 +32,11 @@ pub(super) fn count(machines: &[Survey], source: &mut Source, plan: &mut Plan) -
     }
     let numbered = Source(version::set(&source.0, counted));
     let original = std::mem::replace(source, numbered);
-    if is_master || counted == highest { Some(original) } else { None }
+    // A change was copied and then taken back. If this file kept its number, the other nodes would take it for newer.
+    let is_taken_back = nodes.iter().any(|machine| !machine.host.is_empty() && source_version(machine) > highest);
+    let keeps_text = is_master || (counted == highest && !is_taken_back);
+    // A node that removes itself is not among the machines.
+    (keeps_text && machines[0].host.is_empty()).then_some(original)
 }
 
 fn belongs_to(machine: &Survey, cluster: &Cluster) -> bool {
@@ -42,6 +46,10 @@ fn belongs_to(machine: &Survey, cluster: &Cluster) -> bool {
 
 fn installed_version(machine: &Survey) -> u32 {
     machine.installed().map_or(0, |installed| installed.version)
+}
+
+fn source_version(machine: &Survey) -> u32 {
+    machine.one("source-version").parse().unwrap_or(0)
 }
 
 fn highest_version(machine: &Survey) -> u32 {
@@ -67,13 +75,18 @@ fn is_in_place(nodes: &[&Survey], cluster: &Cluster) -> bool {
 fn refuse_newer(nodes: &[&Survey], own: u32, plan: &mut Plan) {
     for machine in nodes {
         let active = machine.running().map_or(0, |running| running.active.version);
-        let of_source = machine.one("source-version").parse().unwrap_or(0);
-        let theirs = installed_version(machine).max(active).max(of_source);
+        let (theirs, unapplied) = (installed_version(machine).max(active), source_version(machine));
         if theirs > own {
             plan.refuse(format!(
                 "{} has version {theirs} of the configuration, and {SOURCE} here only version {own}. Run `quorate \
                  setup` on the node where that version was written, after a look at its changes, or copy that file \
                  here and make your change in it. {STALE_HINT}.",
+                machine.name()
+            ));
+        } else if unapplied > own {
+            plan.refuse(format!(
+                "{SOURCE} of {} has version {unapplied}, which was not applied, and the file here only version {own}. \
+                 To apply that change, run `quorate setup` there. To give it up, write `version = {unapplied}` here.",
                 machine.name()
             ));
         }

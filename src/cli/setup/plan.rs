@@ -162,7 +162,8 @@ impl Planner<'_> {
         self.check_disk(plan);
         self.joiners().add_journals(self.cluster, self.options.remount, plan);
         system::adapt(self.machines, self.cluster, plan);
-        let saves_first = !disk_steps.is_empty() || !self.machines.iter().any(|machine| machine.has("member"));
+        let is_running = self.machines.iter().any(|machine| machine.has("member"));
+        let saves_first = !disk_steps.is_empty() || !is_running;
         if saves_first {
             self.routine(plan, |plan| self.save_here(plan));
         }
@@ -181,10 +182,11 @@ impl Planner<'_> {
             if !saves_first {
                 self.save_here(plan);
             }
-            plan.on_each(self.machines, "Copy the configuration", Action::SendSource, &|machine| {
-                if machine.host.is_empty() { None } else { save(machine, self.source) }
-            });
+            // A machine gets the secret only once the cluster has taken that machine.
+            let is_new = |machine: &Survey| is_running && machine.config.is_empty();
+            self.copy("Copy the configuration", &|machine| !is_new(machine), plan);
             self.apply(plan);
+            self.copy("Copy the configuration to the new nodes", &is_new, plan);
             for (text, late) in [("Build the initramfs", false), ("Prepare the start by systemd", true)] {
                 let action = if self.own_source.is_some() { Action::SendSource } else { Action::Run };
                 plan.on_each(self.machines, text, action, &|machine| {
@@ -204,6 +206,12 @@ impl Planner<'_> {
     fn save_here(&self, plan: &mut Plan) {
         plan.on_each(&self.machines[..1], &format!("Write {SOURCE}"), Action::SendOwnSource, &|own| {
             save(own, self.own_source.unwrap_or(self.source))
+        });
+    }
+
+    fn copy(&self, text: &str, is_due: Needs<'_>, plan: &mut Plan) {
+        plan.on_each(self.machines, text, Action::SendSource, &|machine| {
+            if machine.host.is_empty() || !is_due(machine) { None } else { save(machine, self.source) }
         });
     }
 

@@ -19,6 +19,8 @@ enum Visit {
     AgentRuns,
     /// A clause that says what uses a data disk.
     UsesDisk(String),
+    /// It has accepted the login, and then failed with this complaint.
+    Hangs(String),
     /// Sentences that say why nothing is known.
     Unknown(String),
 }
@@ -68,6 +70,10 @@ fn refusal(name: &str, visit: &Visit, is_said_off: bool) -> Option<String> {
             "{name} is no longer in the file, and may still be using the shared disks. {why} If you have switched \
              {name} off for good, run the command again with `--is-off {name}`."
         )),
+        Visit::Hangs(why) => Some(format!(
+            "{name} is no longer in the file, and may still be using the shared disks. It accepts a login, but cannot \
+             be examined ({why}). Fix that machine, or switch it off."
+        )),
         Visit::AgentRuns => Some(format!(
             "{name} is no longer in the file, but its agent runs. Run `systemctl stop quorate` there, or put {name} \
              back into the file."
@@ -80,8 +86,10 @@ fn refusal(name: &str, visit: &Visit, is_said_off: bool) -> Option<String> {
 
 fn visit(node: &Node, before: &Cluster, source: &Source) -> Result<Visit, String> {
     let link = Machine::connect(&source.login(node))?;
-    let failed = |why| format!("Cannot examine {} ({why}).", link.name());
-    let machine = Survey::parse(link.name(), &block_on(survey::everything(&link, "", "")).map_err(failed)?);
+    let machine = match block_on(survey::everything(&link, "", "")) {
+        Ok(facts) => Survey::parse(link.name(), &facts),
+        Err(why) => return Ok(Visit::Hangs(why)),
+    };
     if node_of(before, &machine).is_none_or(|found| found.id != node.id) {
         return Err(format!("Another machine answers in its place: {}.", machine.name()));
     }
@@ -96,7 +104,10 @@ fn visit(node: &Node, before: &Cluster, source: &Source) -> Result<Visit, String
         devices.extend(machine.paths_to(name));
     }
     let script = survey::uses_of(&devices.join(" "));
-    let uses = Survey::parse(link.name(), &block_on(link.run(&script, TIMEOUT_S)).map_err(failed)?);
+    let uses = match block_on(link.run(&script, TIMEOUT_S)) {
+        Ok(facts) => Survey::parse(link.name(), &facts),
+        Err(why) => return Ok(Visit::Hangs(why)),
+    };
     Ok(if uses.has("use") { Visit::UsesDisk(uses.one("use").into()) } else { Visit::Idle })
 }
 
@@ -109,6 +120,7 @@ mod tests {
         for (visit, is_removed) in [
             (Visit::Idle, [true, true]),
             (Visit::Unknown(String::new()), [false, true]),
+            (Visit::Hangs(String::new()), [false, false]),
             (Visit::AgentRuns, [false, false]),
             (Visit::UsesDisk(String::new()), [false, false]),
         ] {

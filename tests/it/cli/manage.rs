@@ -141,6 +141,8 @@ fn a_new_secret_replaces_the_old_one() {
     // n1 may die now, and the agents may have the secret already.
     let second = secret();
     assert_ne!(first, second);
+    // Only n1 has come so far.
+    machines.run("n1", "cd /etc/quorate; quorate config compile cluster.toml -o config");
     // The second secret may be the one that has leaked.
     let output = machines.run("n2", "quorate cluster new-secret --yes");
     for old in [first, second] {

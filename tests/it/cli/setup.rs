@@ -234,6 +234,18 @@ fn a_change_that_one_member_refuses_is_staged_nowhere() {
 }
 
 #[test]
+fn a_change_that_was_copied_and_not_applied_can_be_given_up() {
+    let Some(Running { machines, .. }) = &Running::new("copied_and_not_applied", "") else { return };
+    let file = "/etc/quorate/cluster.toml";
+    machines.run("n2", &format!("sed -i '/^max_pause/s/7000/7100/; s/^version = 1/version = 2/' {file}"));
+    machines.expect("setup --start later --yes", 1, &["which was not applied", "write `version = 2` here"]);
+    machines.run("n1", &format!("sed -i 's/^version = 1/version = 2/' {file}"));
+    machines.expect("setup --start later --yes", 0, &[]);
+    assert_eq!(machines.file("n1"), machines.file("n2"));
+    assert!(machines.file("n2").unwrap().contains("\nversion = 1\n"));
+}
+
+#[test]
 fn a_second_run_continues() {
     let Some(machines) = Machines::new("a_second_run_continues") else { return };
     let plan =
