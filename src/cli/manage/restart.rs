@@ -6,15 +6,15 @@ use smol::block_on;
 
 use super::quiesce::{self, Quiesce};
 use super::session::{Options, Stop, names_of_off, refusal_of_missing};
-use crate::api::report::{NodeState, Nodes};
+use crate::api::report::{NodeState, Nodes, Services};
 use crate::api::{Client, Exit};
 use crate::cli::config::running;
 use crate::cli::remote::{Machine, NoAccess, quote};
 use crate::cli::rolling::{Errand, Round, TIMEOUT_S, Task, node_name};
 use crate::cli::setup::lock::{Lock, NoLock};
+use crate::cli::setup::report::Report;
 use crate::cli::setup::survey::FACT;
-use crate::cli::setup::{Plan, Survey};
-use crate::cli::setup::{SOURCE, Source};
+use crate::cli::setup::{Plan, Problem, SOURCE, Source, Survey};
 use crate::config::{Cluster, Node};
 use crate::drv::net::udp;
 
@@ -55,7 +55,7 @@ macro_rules! rolling {
                     let is_off = nodes.off.clone();
                     let task = Task { reboots: $reboots, before, timeout_s: self.timeout, is_off, done: Vec::new() };
                     roll(self.options(), &nodes.cluster, nodes.machines.iter().collect(), task)?;
-                    Ok("Done.".into())
+                    Ok("Done.".to_owned() + &nodes.kept_away())
                 })
             }
         }
@@ -98,8 +98,8 @@ struct Reached {
     off: Vec<String>,
     cluster: Box<Cluster>,
     _locks: Vec<Lock>,
-    /// A machine that has no turn, and is only locked.
-    first: Option<Machine>,
+    /// The machines that have no turn, and are only locked.
+    bystanders: Vec<Machine>,
 }
 
 impl Reached {
@@ -124,25 +124,55 @@ impl Reached {
                 machines.push(reach(node, &source)?);
             }
         }
-        let mut reached = Reached { machines, off, cluster, _locks: Vec::new(), first: None };
+        let mut reached = Reached { machines, off, cluster, _locks: Vec::new(), bystanders: Vec::new() };
         if !options.consent.dry_run {
-            reached.lock(&online, &source)?;
+            reached.lock(&online, &source, &options.consent.report())?;
         }
         Ok(reached)
     }
 
-    /// Two commands that name different machines must meet too. So each also locks the first node that is online.
-    fn lock(&mut self, online: &[String], source: &Source) -> Result<(), String> {
-        let first = self.cluster.nodes.iter().find(|node| online.iter().any(|name| node.name == **name));
-        if let Some(first) = first
-            && !self.machines.iter().any(|machine| node_name(machine).is_ok_and(|name| first.name == *name))
-        {
-            self.first = Some(reach(first, source)?);
+    /// Also locks the nodes without a turn, so that two commands meet whichever machines they name. A lock ends with a
+    /// reboot, but this machine reboots last.
+    fn lock(&mut self, online: &[String], source: &Source, report: &Report) -> Result<(), String> {
+        let named: Vec<String> = self.machines.iter().filter_map(|machine| node_name(machine).ok()).collect();
+        for node in &self.cluster.nodes {
+            let name = node.name.to_string();
+            if named.contains(&name) || !online.contains(&name) {
+                continue;
+            }
+            match reach(node, source) {
+                Ok(machine) => self.bystanders.push(machine),
+                Err(_) => report.problem(&Problem {
+                    fatal: false,
+                    text: format!("Cannot log in to {name}, so a command that runs there goes unnoticed."),
+                }),
+            }
         }
-        for machine in self.machines.iter().chain(&self.first) {
+        for machine in self.machines.iter().chain(&self.bystanders) {
             self._locks.push(Lock::take(machine).map_err(|(NoLock::Held(why) | NoLock::Failed(why))| why)?);
         }
         Ok(())
+    }
+
+    /// A sentence for each service with `failback` that a move keeps from its first node. After an interrupted command,
+    /// nothing tells that move from one by an operator.
+    fn kept_away(&self) -> String {
+        let services: Services = Client::new(None).report().unwrap_or_default();
+        let mut words = String::new();
+        for service in self.cluster.services.iter().filter(|service| service.failback) {
+            let first = service.nodes.first().and_then(|id| self.cluster.node(*id));
+            let moved_to = services.named(&service.name).and_then(|it| it.moved_to.as_deref());
+            if let (Some(first), Some(moved_to)) = (first, moved_to)
+                && first.name != moved_to
+            {
+                let (name, first) = (&service.name, &first.name);
+                words += &format!(
+                    "\nService {name} stays on {moved_to}, where it was moved. `quorate service move {name} {first}` \
+                     returns it."
+                );
+            }
+        }
+        words
     }
 }
 
@@ -213,10 +243,11 @@ impl UpgradeCluster {
             let task = Task { reboots: self.reboot, before, timeout_s: self.timeout, is_off, done };
             roll(self.options(), &nodes.cluster, due, task)?;
         }
-        Ok(match nodes.off.join(", ") {
+        let words = match nodes.off.join(", ") {
             off if off.is_empty() => format!("All nodes run {}.", self.package),
             off => format!("The nodes run {}, except {off}. Run this command again when that is back.", self.package),
-        })
+        };
+        Ok(words + &nodes.kept_away())
     }
 }
 

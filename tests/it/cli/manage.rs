@@ -211,6 +211,9 @@ fn a_repeated_upgrade_tries_the_services_on_the_nodes_that_are_done() {
     };
     assert_eq!(owners(machines.run("n1", "cat /etc/seen")), ["n2", "n2"]);
     assert_eq!(owners(machines.run("n1", "quorate services --json")), ["n2", "n1"]);
+
+    machines.run("n1", "quorate service move web n2 --yes");
+    machines.expect("cluster restart n1 --yes", 0, &["`quorate service move web n1` returns it"]);
 }
 
 #[test]
