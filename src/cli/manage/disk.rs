@@ -219,6 +219,7 @@ impl RemoveDisk {
         session.refuse_other_changes(&|written, installed| disregard_disk(written, installed, device))?;
         if let Some(index) = found {
             session.hosts.learn(&|machine| uses_of(&machine.paths_to(device).join(" ")), &mut session.plan);
+            session.review()?;
             check_unneeded(&session.hosts.surveys, &cluster, index)?;
             let written = session.written()?;
             session.source.edit(&|tables| delete_disk(tables, &written, device));
