@@ -25,14 +25,18 @@ load() {
 	systemctl start "writer-$1"
 }
 
-# Appends to one file with the other nodes, and notes each record that was synced.
+# Appends to one file with the other nodes, and notes each record that was synced. A shell would start five programs
+# for each record, which under emulation takes a third of a processor.
 write() {
-	while sleep 1; do
-		record="$(hostname) $(date +%s.%N)"
-		{ flock 1 && echo "$record"; } >>log
-		sync log
-		echo "$record" >>"/root/synced-$1"
-	done
+	exec perl -MIO::Handle -e '
+		my ($node, $synced) = @ARGV;
+		while (sleep 1) {
+			my $record = "$node $$ " . time . "\n";
+			open my $log, ">>", "log" or die $!;
+			flock $log, 2 and syswrite($log, $record) == length $record and $log->sync and close $log or die $!;
+			open my $note, ">>", $synced or die $!;
+			syswrite $note, $record;
+		}' "$(hostname)" "/root/synced-$1"
 }
 
 # Succeeds if /$1/log has every record of the file $2.
