@@ -131,7 +131,8 @@ impl Reason {
         Reason { subjects: 1 << index, ..self }
     }
 
-    /// The same about these nodes. Reasons of several services about one node share that node's grace time.
+    /// Returns this reason with these nodes as its subjects. The grace time runs for each node, even if several
+    /// services name that node.
     #[must_use]
     pub const fn of_nodes(self, nodes: NodeSet) -> Reason {
         Reason { subjects: nodes.0, ..self }
