@@ -21,20 +21,30 @@ dependents() {
 }
 
 # Prints /proc/PID for each process with a copy of the shared mount $1 that an unmount
-# does not reach, as in a container: the copy is private, or was bound to another name.
-# A copy of the whole tree, such as /host/storage, follows the unmount.
+# does not reach, as in a container. An unmount travels through the parent mount, to the
+# copies that lie on the same directory; see mount_namespaces(7).
 containers() {
-	grep -HE ' - (gfs2|ocfs2) ' /proc/[0-9]*/mountinfo | field=$1 awk '
-		function is_in_place(at, id) {
-			for (id in places)
-				if (devices[id] == device && substr(at, length(at) - length(places[id]) + 1) == places[id])
-					return 1
+	grep -H '' /proc/self/mountinfo /proc/[0-9]*/mountinfo | field=$1 awk '
+		function directory_below(mount, parent, path) {
+			parent = parents[mount]
+			path = roots[parent] "/" substr(points[mount], length(points[parent]) + 1)
+			gsub("/+", "/", path)
+			return devices[parent] path
 		}
-		NR == FNR { devices[$1] = $3; places[$1] = $5; if ($5 == ENVIRON["field"]) device = $3; next }
-		{ split($1, name, "[/:]") }
-		$3 != device || name[5] in places { next }
-		!(is_in_place($5) && / (master|shared):/) { print "/proc/" name[3] }
-	' /proc/self/mountinfo -
+		{ split($1, name, "[/:]"); pid = name[3]; id = name[5]; mount = pid " " id }
+		pid != "self" && ("self " id) in parents { next }
+		pid == "self" && $5 == ENVIRON["field"] { device = $3 }
+		{ parents[mount] = pid " " $2; devices[mount] = $3; roots[mount] = $4; points[mount] = $5 }
+		/ (master|shared):/ { follows[mount] = 1 }
+		END {
+			for (mount in parents)
+				if (devices[mount] == device && mount ~ /^self/)
+					own[directory_below(mount)] = 1
+			for (mount in parents)
+				if (devices[mount] == device && mount !~ /^self/)
+					if (!follows[parents[mount]] || !own[directory_below(mount)])
+						print "/proc/" (mount + 0)
+		}'
 }
 
 {
