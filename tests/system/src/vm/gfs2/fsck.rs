@@ -26,7 +26,7 @@ pub fn run(stage: &Stage<'_>, disk: &Path) -> Result<String> {
     let off = sums(&complaint).with_context(|| format!("fsck.gfs2 -n: {}\n{complaint}", checked.status))?;
     let added = stage.count_kernel_lines(ADDS_WITHOUT_LOCK)?;
     ensure!(added > 0, "the totals are wrong although no journal was replayed:\n{complaint}");
-    // fsck reports further errors only after the totals are repaired, so they are repaired in a copy.
+    // The words prove less than an exit code of 0, so the totals are repaired in a copy.
     let copy = stage.watch.lab.files().join("mended.disk");
     process::run(Command::new("cp").arg("--sparse=always").arg(disk).arg(&copy))?;
     gfs2_program("fsck.gfs2")?.args(["-y", "-q"]).arg(&copy).output().context("fsck.gfs2 -y")?;
