@@ -52,10 +52,10 @@ has_all() {
 well() {
 	[ -e /run/same-boot ]
 	quorate check
+	touch /run/asked
+	sleep 3
 	for name; do
-		before=$(wc -l <"/root/synced-$name")
-		sleep 3
-		[ "$(wc -l <"/root/synced-$name")" -gt "$before" ]
+		[ "/root/synced-$name" -nt /run/asked ]
 		has_all "$name" "/root/synced-$name"
 	done
 }
@@ -86,7 +86,7 @@ refused() {
 reached() {
 	"$@" >/run/reached
 	cat /run/reached
-	! grep -q ^Plan: /run/reached
+	! grep -qE '^(Plan:|Installs)' /run/reached
 }
 
 # Makes /run/next.deb, which is the package with the next version in its binary and its description.
