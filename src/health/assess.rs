@@ -5,7 +5,7 @@ use super::kinds::{Reason, Trouble};
 use crate::base::NodeSet;
 use crate::base::directives::Flags;
 use crate::base::limits::HOOKS_MAX;
-use crate::base::service::{Failure, Fault, Obstacle, State};
+use crate::base::service::{Failure, Fault, Obstacle, Operation, State};
 use crate::cluster::status::service::{Condition, ServiceStatus};
 use crate::cluster::status::{DiskRole, NodeStatus, Stage, Waiting};
 use crate::disk::NodeFlags;
@@ -161,9 +161,9 @@ fn standbys(service: &ServiceStatus<'_>, emit: Emit<'_>) {
         return;
     }
     let grace_of = |node| match service.obstacle(node) {
-        None => match service.report(node).warning?.fault {
+        None => match service.report(node).warning? {
             // The probe is repeated, and will be an obstacle if it has no answer either.
-            Fault::TimedOut => Some(PLANNED_MS),
+            Failure { operation: Operation::Probe, fault: Fault::TimedOut, .. } => Some(PLANNED_MS),
             _ => Some(BRIEF_MS),
         },
         // The configuration wants it so, or the node has a reason of its own.

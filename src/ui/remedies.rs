@@ -212,7 +212,8 @@ pub const fn remedy(trouble: Trouble) -> Remedy {
         Trouble::Standby => (
             "`quorate service list` says what that node lacks.",
             "The service runs, but might not come back after a failover. After the fix, the node notices by \
-             itself.",
+             itself. If a start has failed there, `quorate service move` tries again, and `quorate service start` \
+             forgets the failure.",
             "alarms.md",
         ),
         Trouble::ServiceFault => (

@@ -8,7 +8,7 @@ use super::spec::ServiceSpec;
 use super::supervisor::{self, Supervisor};
 use crate::base::directives::{Amendment, ServiceRequest, Verb};
 use crate::base::limits::NODES_MAX;
-use crate::base::service::{Failure, Outcome, Plan, State};
+use crate::base::service::{Failure, Operation, Outcome, Plan, State};
 use crate::base::{Directives, NodeId, ServiceId, View, ViewId};
 use crate::cluster::event::{Op, SelfFence, System};
 use crate::cluster::trace::ServiceEvent;
@@ -166,6 +166,7 @@ impl Services {
             }
             if let Some(warning) = new.warning
                 && new.warning != old.warning
+                && warning.operation != Operation::Start
             {
                 effects.log(ServiceEvent::Warned(spec.id, from, warning));
             }

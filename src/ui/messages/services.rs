@@ -119,6 +119,7 @@ pub fn warning(snapshot: &Snapshot<'_>, id: ServiceId, warning: Failure) -> impl
     from_fn(move |f| {
         resource_name(snapshot, id, warning.resource).fmt(f)?;
         match (warning.operation, warning.fault) {
+            (Operation::Start, fault) => write!(f, " failed its last start there ({})", Plain(fault)),
             (_, fault) if fault.is_of_writes() => write!(f, " takes no writes ({})", Plain(fault)),
             (_, Fault::CheckMissing) => f.write_str(" has a check program that cannot be run"),
             (_, Fault::CheckFailed(code)) => {

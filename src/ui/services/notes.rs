@@ -4,7 +4,7 @@ use core::fmt::{self, Arguments, Write};
 
 use super::row::{Condition, Row};
 use crate::base::directives::Flags;
-use crate::base::service::{Failure, Obstacle, State};
+use crate::base::service::{Failure, Obstacle, Operation, State};
 use crate::base::{NodeId, ServiceId};
 use crate::cluster::services::{StuckNotReset, TaintedNotReset};
 use crate::cluster::status::Stage;
@@ -78,11 +78,12 @@ fn silent(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
 /// Rule S11: trouble that is only told. That of the owner comes first, and one standby stands for all.
 fn warnings(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     let (snapshot, id) = (row.snapshot, row.service.id());
-    let nodes = row.nodes_with(|report| report.warning.is_some());
+    // While a failure is recent, it has a note of its own.
+    let nodes = row.nodes_with(|report| report.warning.is_some() && report.warning != report.failure);
     for nodes in [nodes.intersection(row.holders()), nodes.without(row.holders())] {
         let Some(first) = nodes.first().and_then(|node| row.report(node).warning) else { continue };
         let alike = some_nodes(snapshot, row.nodes_with(|report| report.warning == Some(first)));
-        emit(format_args!("warning on {alike}: {}; {}.", warning(snapshot, id, first), remedy(snapshot, id, first)))?;
+        emit(format_args!("warning on {alike}: {}.", with_remedy(snapshot, id, first)))?;
     }
     Ok(())
 }
@@ -94,7 +95,17 @@ pub fn standby_warning<'a>(row: &Row<'a>, node: NodeId) -> Option<impl fmt::Disp
     }
     let (snapshot, id) = (row.snapshot, row.service.id());
     let failure = row.report(node).warning?;
-    Some(fmt::from_fn(move |f| write!(f, "{}; {}", warning(snapshot, id, failure), remedy(snapshot, id, failure))))
+    Some(with_remedy(snapshot, id, failure))
+}
+
+fn with_remedy<'a>(snapshot: &'a Snapshot<'a>, id: ServiceId, failure: Failure) -> impl fmt::Display + use<'a> {
+    fmt::from_fn(move |f| {
+        write!(f, "{}; {}", warning(snapshot, id, failure), remedy(snapshot, id, failure))?;
+        if failure.operation == Operation::Start {
+            write!(f, ". After the fix, `service start {}` clears this warning", WithNames(snapshot, id))?;
+        }
+        Ok(())
+    })
 }
 
 /// An ext4 that works, although a kernel has met an error in it.

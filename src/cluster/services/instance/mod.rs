@@ -78,6 +78,8 @@ pub struct Supervised<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 struct History {
     last: Option<Failure>,
+    /// A start that has failed, unless one has succeeded since. Time repairs nothing, so this does not expire.
+    failed_start: Option<Failure>,
     /// Restarts in the window that ends at `window_end_ms`.
     restarts: u16,
     window_end_ms: u64,
@@ -244,6 +246,7 @@ impl Instance {
         let failed = self.history.pause.map(|(failure, _)| failure).or(self.unfit).map(Obstacle::Failed);
         let failed = self.awaited_answer().or(failed);
         let probing = self.state == State::Stopped && !self.probes.have_result() && node_obstacle.is_none();
+        let failed_start = if self.state == State::Stopped { self.history.failed_start } else { None };
         ServiceReport {
             state: if probing { State::Unknown } else { self.state },
             busy: self.is_busy(),
@@ -257,7 +260,7 @@ impl Instance {
             was_well: self.stopping.was_well,
             overdue: self.in_flight.filter(|it| it.overdue_ms.is_none()).map(|in_flight| in_flight.resource),
             error_mark: self.error_marks.first().map(|index| index as u8),
-            warning: self.warnings.first(),
+            warning: self.warnings.first().or(failed_start),
             finding: self.finding(),
             record: match self.state {
                 _ if !self.untried.is_empty() => Record::Untried,
@@ -370,7 +373,9 @@ impl Instance {
         self.stopped_here &= request.verb != Verb::Stop;
         if request.verb.forgets_failures() {
             // The operator may have repaired something, or started it by hand: forget the failures, and probe again.
-            (self.history, self.has_swept) = Default::default();
+            // Only `service start` vouches for a node on which the start has failed. A thaw or a move is routine.
+            let failed_start = if request.verb == Verb::Start { None } else { self.history.failed_start };
+            (self.history, self.has_swept) = (History { failed_start, ..History::default() }, false);
             self.probes.restart();
             self.in_flight.take_if(|in_flight| in_flight.operation.only_reads());
             // The command reports only what is observed after its request.
@@ -475,7 +480,10 @@ impl Instance {
         let is_confirmed = |stopped_ms| self.spec.disks.iter().all(|disk| stopped_ms <= cx.disks_read_ms[disk]);
         match self.state {
             _ if self.is_busy() => {}
-            State::Starting if self.started == self.spec.all() => self.enter(State::Running, cx, effects),
+            State::Starting if self.started == self.spec.all() => {
+                self.history.failed_start = None;
+                self.enter(State::Running, cx, effects);
+            }
             State::Stopping if self.stopping.restart_from.is_some_and(is_down_to) => {
                 self.history.begin_pause(cx.now_ms);
 

@@ -310,6 +310,9 @@ impl Instance {
         effects: &mut dyn Effects,
     ) {
         self.history.give_ups = self.history.give_ups.saturating_add(1);
+        if failure.operation == Operation::Start {
+            self.history.failed_start = Some(failure);
+        }
         let is_leaving = self.state == State::Stopping && self.stopping.restart_from.is_none();
         let stays = !is_leaving && !has_successor(self.history.give_ups);
         if stays && failure.operation == Operation::Check {

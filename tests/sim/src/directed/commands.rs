@@ -368,6 +368,26 @@ pub(super) fn truth_failure_outlives_its_node() {
     assert!(!is_told(&mut world));
 }
 
+/// TRUTH: a standby on which the start has failed stays in the health, until a start there succeeds.
+pub(super) fn truth_failed_start_does_not_expire() {
+    let mut world = shipped(2, true, &[ServiceSpec { restart_window_ms: 10_000, ..web(&[2, 1]) }]);
+    let is_told = |world: &mut World| world.troubles_after(node(2), 10 * S).contains(Trouble::Standby);
+    world.add_defect(Defect::Fails(Start), set(&[1]), DAEMON, 30 * S);
+    assert!(world.request_service(node(1), request(Verb::Move, 1)));
+    wait(&mut world, 90 * S);
+    assert!(is_told(&mut world));
+    command(&mut world, Verb::Restart, 0);
+    assert!(is_told(&mut world));
+    let mut forgotten = world.clone();
+    command(&mut forgotten, Verb::Start, 0);
+    assert!(!is_told(&mut forgotten));
+    for id in [1, 2] {
+        command(&mut world, Verb::Move, id);
+        arrives(&mut world, id);
+    }
+    assert!(!is_told(&mut world));
+}
+
 /// The last node loses its network, and another one boots. That one takes over, which is why a node that is alone
 /// needs its heuristics too: on a shared LUN the other node cannot show itself while the last one reports quorum.
 pub(super) fn s4_last_node_without_a_network_is_replaced() {

@@ -488,6 +488,7 @@ macro_rules! each_directed_scenario {
             s8_restart_without_a_place_is_refused,
             truth_restart_of_a_crash_loop_fails,
             truth_failure_outlives_its_node,
+            truth_failed_start_does_not_expire,
             b8_votes_of_the_qdisk_change_only_on_the_qdisk,
             s4_last_node_without_a_network_is_replaced,
             s8_change_without_a_place_is_foreseen,
