@@ -18,6 +18,10 @@ const DROP_IN: &str = "50-quorate.conf";
 /// Contains a file for each unit that may run here, with its invocation id and main process when it was last seen
 /// active.
 pub(crate) const OWNED: &str = "/run/quorate/own";
+/// Matches systemd's message "Failed with result ..." (SD_MESSAGE_UNIT_FAILURE_RESULT in sd-messages.h).
+const UNIT_HAS_FAILED: &str = "MESSAGE_ID=d9b373ed55a64feb8242e02dbe79a49c";
+/// Covers the start of this process and of journalctl, in a look back into the journal.
+const JOURNAL_SLACK_MS: u64 = 1000;
 
 /// True if systemd manages this machine.
 pub fn has_systemd() -> bool {
@@ -154,8 +158,8 @@ impl Unit<'_> {
     }
 
     fn show(&self, cx: &Context<'_>) -> Result<Properties, Fault> {
-        let names =
-            "--property=LoadState,ActiveState,RemainAfterExit,Result,InvocationID,MainPID,ControlGroup,ConsistsOf,Job";
+        let names = "--property=LoadState,ActiveState,RemainAfterExit,Result,InvocationID,MainPID,ControlGroup,\
+                     ConsistsOf,Job,NRestarts";
         self.systemctl("show", names, cx).map(Properties)
     }
 
@@ -165,6 +169,21 @@ impl Unit<'_> {
         let Some((invocation, pid)) = seen.split_once(' ') else { return false };
         fs::read_link(format!("/run/systemd/units/invocation:{}", self.0)).is_ok_and(|id| id.as_os_str() == invocation)
             && (pid == "0" || Path::new("/proc").join(pid).exists())
+    }
+
+    /// True if the unit has failed since the last check was due, and `Restart=` has started it again. Whether a crash
+    /// counts must not depend on the moment of the check. Only the journal tells a crash from a daemon that ends on
+    /// purpose. An older crash, as during a freeze, is no reason to touch a daemon that works.
+    fn has_just_crashed(&self, unit: &Properties, cx: &Context<'_>) -> bool {
+        let seen = fs::read_to_string(self.own_file()).unwrap_or_default();
+        let Some((invocation, _)) = seen.split_once(' ') else { return false };
+        if invocation == unit.get("InvocationID") || matches!(unit.get("NRestarts"), "" | "0") {
+            return false;
+        }
+        let since = format!("--since=-{}ms", u64::from(cx.task.check_ms) + cx.elapsed_ms() + JOURNAL_SLACK_MS);
+        let name = format!("UNIT={}", self.0);
+        let arguments = ["--quiet", "--boot", &since, "--output=cat", "_PID=1", UNIT_HAS_FAILED, &name];
+        cx.query(cx.command("journalctl", &arguments)).is_ok_and(|lines| !lines.trim().is_empty())
     }
 
     fn unexpected(&self, fault: Fault, unit: &Properties, cx: &Context<'_>) -> Fault {
@@ -262,9 +281,11 @@ impl Resource for Unit<'_> {
         if started.is_err() {
             // The stop of the service's mounts proves that nothing of it writes.
             cx.remember(|memory| memory.active = was_active);
-            // The daemon's own words are in the journal.
-            let unit = format!("_SYSTEMD_UNIT={}", self.0);
-            let _ = cx.run(cx.command("journalctl", &["--quiet", "--boot", "--lines=4", "--output=cat", &unit]));
+            // The daemon's own words are in the journal. Those of an earlier start would mislead.
+            let (unit, since) =
+                (format!("_SYSTEMD_UNIT={}", self.0), format!("--since=-{}ms", cx.elapsed_ms() + JOURNAL_SLACK_MS));
+            let _ =
+                cx.run(cx.command("journalctl", &["--quiet", "--boot", "--lines=4", "--output=cat", &since, &unit]));
         }
         started
     }
@@ -282,6 +303,11 @@ impl Resource for Unit<'_> {
             let was_stopped = cx.task.operation == Operation::Check && unit.get("Result") == "success";
             let fault = if was_stopped { packages::stopped(false, cx) } else { Fault::NotRunning };
             return Err(self.unexpected(fault, &unit, cx));
+        }
+        if self.has_just_crashed(&unit, cx) {
+            return Err(
+                cx.fault(Fault::NotRunning, format_args!("{} has crashed, and systemd has restarted it", self.0))
+            );
         }
         // Whether a unit is restarted after an upgrade is up to its package.
         packages::running(&[], cx)?;

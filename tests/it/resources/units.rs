@@ -99,6 +99,21 @@ fn a_unit_may_start_only_between_its_start_and_its_stop() {
 }
 
 #[test]
+fn a_crash_counts_although_systemd_has_restarted_the_unit() {
+    isolated(|| {
+        let rig = web();
+        rig.expect(Start, Done);
+        // An admin's restart resets the count, even if its stop has failed.
+        for (journal, restarts, want) in [("Failed", 1, Failed(NotRunning)), ("", 1, Done), ("Failed", 0, Done)] {
+            script("/usr/local/sbin/journalctl", &format!("echo {journal}"));
+            sh("printf 'earlier 1' >/run/quorate/own/web.service");
+            sh(&format!("echo NRestarts={restarts} >/run/web.service.more"));
+            rig.expect(Check, want);
+        }
+    });
+}
+
+#[test]
 fn a_unit_is_not_stopped_while_systemd_gives_no_answer() {
     isolated(|| {
         let rig = web();
