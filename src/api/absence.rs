@@ -1,5 +1,5 @@
 //! Why no agent answers. An agent that waits for its machine, or that could not start, leaves a note beside its socket.
-//! One that has left the cluster leaves an empty file there.
+//! One that has left the cluster leaves another file there.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,6 +13,14 @@ pub fn note(socket: &Path) -> PathBuf {
 /// The file of an agent that has left the cluster. The next agent removes it.
 pub fn left(socket: &Path) -> PathBuf {
     socket.with_added_extension("left")
+}
+
+/// The contents of that file if no node has stayed. Otherwise the file is empty.
+pub const ALL_HAVE_LEFT: &str = "all";
+
+/// True if the agent with this socket has left together with all others, or as the last one.
+pub fn all_have_left(socket: &Path) -> bool {
+    fs::read_to_string(left(socket)).is_ok_and(|text| text.trim_end() == ALL_HAVE_LEFT)
 }
 
 /// How long ago the agent with this socket left the cluster; `None` if it has not.

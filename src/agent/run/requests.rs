@@ -5,6 +5,7 @@ use crate::agent::config::refusal::{Refusal, because};
 use crate::agent::machine::Machine;
 use crate::agent::operator::command::Command;
 use crate::agent::workload::gate;
+use crate::api::absence;
 use crate::cluster::event::Event;
 use crate::cluster::leaving::{End, Leaving, Manner, Next, Stay};
 use crate::drv::os::{process, reset};
@@ -111,7 +112,7 @@ impl Agent {
         reset::disarm_watchdog();
         let obstacle = self.mark_end(end);
         // Without the file, `quorate check` takes the missing agent for a fault.
-        let _ = std::fs::write(&self.left_file, "");
+        let _ = std::fs::write(&self.left_file, if self.node.all_leave() { absence::ALL_HAVE_LEFT } else { "" });
         // In a single-node cluster there is no peer to ask, and none to fence us.
         let end = if self.cluster.nodes.len() == 1 { End::Left } else { end };
         match obstacle {

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use argh::{ArgsInfo, FromArgs};
 
-use crate::api::report::{Health, Status};
+use crate::api::report::{Health, Services, Status};
 use crate::api::{Client, Exit, absence, socket};
 use crate::health::PLANNED_MS;
 
@@ -29,7 +29,13 @@ impl CheckCommand {
         let (agent, path) =
             (Client::new(self.socket.as_deref()), socket::path(self.socket.as_deref().unwrap_or(socket::NAME)));
         let (health, text, figures) = match agent.report::<Status>() {
-            Ok(status) => of_status(&status),
+            Ok(status) => of_status(&status, &agent.report().unwrap_or_default()),
+            // No other node would tell of that.
+            Err((Exit::NoAgent, _)) if absence::all_have_left(&path) => (
+                Some(Health::Critical),
+                "the cluster was stopped; `quorate cluster start` starts it".into(),
+                String::new(),
+            ),
             Err((Exit::NoAgent, _)) if let Some(ago) = absence::left_ago(&path) => {
                 let health = if ago.as_millis() < PLANNED_MS.into() { Health::Ok } else { Health::Degraded };
                 (Some(health), format!("this node left the cluster {} min ago", ago.as_secs() / 60), String::new())
@@ -45,18 +51,21 @@ impl CheckCommand {
 }
 
 /// The verdict, the text, and the performance data with their separator.
-fn of_status(status: &Status) -> (Option<Health>, String, String) {
+fn of_status(status: &Status, services: &Services) -> (Option<Health>, String, String) {
     let Some(health) = &status.health else {
         return (None, "the agent is of an older version; reboot this node".into(), String::new());
     };
     let mut reasons: Vec<_> = health.reasons.iter().filter(|it| !it.pending || health.state == Health::Ok).collect();
     reasons.sort_by_key(|reason| std::cmp::Reverse(reason.health));
     let clauses = reasons.iter().map(|reason| reason.text.as_str()).collect::<Vec<_>>().join("; ");
-    let text = match health.state {
+    let mut text = match health.state {
         Health::Ok if reasons.is_empty() => format!("all nodes are online, {} may fail", status.may_fail),
         Health::Ok => format!("unless this lasts: {clauses}"),
         _ => clauses,
     };
+    for service in services.services.iter().filter(|service| !service.enabled) {
+        text += &format!("; service {} is to stay stopped", service.name);
+    }
     let Status { nodes, may_fail, total_votes, expected_votes, .. } = status;
     (
         Some(health.state),

@@ -6,6 +6,7 @@ use super::forget;
 use super::quiesce::{self, Quiesce, START_UNIT, remember, resume};
 use super::session::{Session, Stop};
 use crate::api::Exit;
+use crate::api::absence::ALL_HAVE_LEFT;
 use crate::cli::config::INSTALLED;
 use crate::cli::remote::quote;
 use crate::cli::setup::report::UNCHANGED;
@@ -87,7 +88,13 @@ fn stop(machines: &[Survey], cluster: &Cluster, plan: &mut Plan) {
     };
     on_agents("Stop the services", &|machine| remember(PAUSED, &quiesce.units(machine)) + forget::STOP_SERVICES);
     on_agents("Unmount the shared file systems", &|_| forget::UNMOUNT.into());
-    on_agents("Leave the cluster", &|_| format!("quorate leave --shutdown --yes\n{}", forget::STOP_AGENT));
+    // An agent that leaves before the others cannot know that they follow.
+    let mark =
+        format!("for left in /run/quorate/*.left; do [ ! -e \"$left\" ] || echo {ALL_HAVE_LEFT} >\"$left\"; done");
+    plan.on_each(machines, "Leave the cluster", Action::Finish, &|machine| {
+        let leave = || format!("quorate leave --shutdown --yes\n{mark}\n{}", forget::STOP_AGENT);
+        Some(if machine.has("agent") { leave() } else { mark.clone() })
+    });
 }
 
 impl StartCluster {

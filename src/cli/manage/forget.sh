@@ -9,7 +9,7 @@ done <firewalld-rules
 rm -f dlm.nft firewalld-rules /etc/udev/rules.d/99-quorate-timeouts.rules
 rm -f /etc/multipath/conf.d/quorate-disks.conf /run/quorate/fstab
 rm -rf /run/systemd/system.control/*.d/50-quorate.conf /var/lib/quorate
-rm -rf /run/quorate/own /run/quorate/paths /run/quorate/paused
+rm -rf /run/quorate/own /run/quorate/paths /run/quorate/paused /run/quorate/*.left
 ! systemctl -q is-active multipathd || multipathd reconfigure
 systemctl daemon-reload
 if [ -e late-start ]; then rm late-start

@@ -221,6 +221,9 @@ fn a_cluster_stops_starts_restarts_and_is_destroyed() {
     let Some(Running { machines, .. }) = &running("a_cluster_stops_starts") else { return };
     machines.interrupt_and_repeat("cluster stop", "Unmount");
     machines.run("n2", "! quorate stats");
+    for host in ["n1", "n2"] {
+        assert!(machines.run(host, "quorate check; [ $? = 2 ]").contains("CRITICAL - the cluster was stopped"));
+    }
     machines.interrupt_and_repeat("cluster start", "Wait for the cluster");
     machines.await_health(&["n1", "n2"]);
     machines.interrupt("cluster restart", "n2: runs quorate");
