@@ -18,6 +18,7 @@ mod services;
 mod trial;
 pub(super) mod version;
 mod warnings;
+pub(super) mod working_directory;
 mod xml;
 
 use std::fmt::Display;

@@ -8,6 +8,7 @@ use super::report::{Report, UNCHANGED};
 use super::run;
 use super::step::{Action, Plan, Problem};
 use crate::api::{Exit, Failure};
+use crate::cli::config::working_directory;
 use crate::cli::term::confirm;
 
 /// The end of a command that has not reached its goal: its exit code and its last words.
@@ -39,7 +40,7 @@ impl Consent {
         if !rustix::process::geteuid().is_root() {
             return Err((Exit::Permission, "Run it as root.".into()));
         }
-        Ok(())
+        if self.dry_run { Ok(()) } else { working_directory::check() }
     }
 
     /// Shows the problems, and fails if one is fatal.
