@@ -126,6 +126,17 @@ fn an_operator_uses_every_command() {
     operator.types("service stop web -y --timeout 5", 7, "stopped on this node").finds_it_on(&[]);
 }
 
+#[test]
+fn a_drain_that_costs_a_service_is_taken_back() {
+    let operator = Operator::new("drain-taken-back");
+    let _agents = operator.0.start_all();
+    operator.types("wait --service web", 0, "is running").types("service move web my-vm1 -y", 0, "is running");
+    operator.sets("my-vm2.no-start", true);
+    operator.sets("my-vm3.no-start", true);
+    operator.types("node drain -y", 1, "The drain was taken back.").finds_it_on(&[1]);
+    operator.types("service stop web -y", 0, "").types("check", 0, "service web is to stay stopped");
+}
+
 fn own_commands(operator: &Operator) {
     operator.types("service move web my-vm2 -y", 0, "Service web is running on my-vm2.").finds_it_on(&[2]);
     operator.waits_for_hook("service-started web my-vm2");
