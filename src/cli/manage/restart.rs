@@ -97,7 +97,7 @@ struct Reached {
     /// The names of the nodes that are off.
     off: Vec<String>,
     cluster: Box<Cluster>,
-    _locks: Vec<Lock>,
+    locks: Vec<Lock>,
     /// The machines that have no turn, and are only locked.
     bystanders: Vec<Machine>,
 }
@@ -106,12 +106,8 @@ impl Reached {
     /// Logs in to these machines, or else to all nodes. That goes one after the other, since each may ask for a
     /// password.
     fn log_in(options: Options<'_>, hosts: &[String]) -> Result<Reached, Stop> {
-        let agent = Client::new(None);
-        let (cluster, nodes) =
-            running::fetch(agent, None).and_then(|it| Ok((it, agent.report::<Nodes>()?))).map_err(Stop::Failure)?;
-        let online = nodes.machines().filter(|node| node.state != NodeState::Offline).map(|node| node.name.clone());
-        let online: Vec<String> = online.collect();
-        let off = names_of_off(options.is_off, &cluster, &online)?;
+        let cluster = running::fetch(Client::new(None), None).map_err(Stop::Failure)?;
+        let off = names_of_off(options.is_off, &cluster, &online_nodes()?)?;
         let source = Source(std::fs::read_to_string(SOURCE).unwrap_or_default());
         let mut machines = Vec::new();
         for host in hosts {
@@ -124,16 +120,20 @@ impl Reached {
                 machines.push(reach(node, &source)?);
             }
         }
-        let mut reached = Reached { machines, off, cluster, _locks: Vec::new(), bystanders: Vec::new() };
+        let mut reached = Reached { machines, off, cluster, locks: Vec::new(), bystanders: Vec::new() };
         if !options.consent.dry_run {
-            reached.lock(&online, &source, &options.consent.report())?;
+            // This also waits for the step of an interrupted command, during which a node may have no agent.
+            reached.locks = reached.machines.iter().map(lock).collect::<Result<_, _>>()?;
+            if !hosts.is_empty() {
+                reached.lock_bystanders(&online_nodes()?, &source, &options.consent.report())?;
+            }
         }
         Ok(reached)
     }
 
-    /// Also locks the nodes without a turn, so that two commands meet whichever machines they name. A lock ends with a
+    /// Locks the nodes without a turn, so that two commands meet whichever machines they name. A lock ends with a
     /// reboot, but this machine reboots last.
-    fn lock(&mut self, online: &[String], source: &Source, report: &Report) -> Result<(), String> {
+    fn lock_bystanders(&mut self, online: &[String], source: &Source, report: &Report) -> Result<(), String> {
         let named: Vec<String> = self.machines.iter().filter_map(|machine| node_name(machine).ok()).collect();
         for node in &self.cluster.nodes {
             let name = node.name.to_string();
@@ -148,8 +148,8 @@ impl Reached {
                 }),
             }
         }
-        for machine in self.machines.iter().chain(&self.bystanders) {
-            self._locks.push(Lock::take(machine).map_err(|(NoLock::Held(why) | NoLock::Failed(why))| why)?);
+        for machine in &self.bystanders {
+            self.locks.push(lock(machine)?);
         }
         Ok(())
     }
@@ -174,6 +174,15 @@ impl Reached {
         }
         words
     }
+}
+
+fn online_nodes() -> Result<Vec<String>, Stop> {
+    let nodes: Nodes = Client::new(None).report().map_err(Stop::Failure)?;
+    Ok(nodes.machines().filter(|node| node.state != NodeState::Offline).map(|node| node.name.clone()).collect())
+}
+
+fn lock(machine: &Machine) -> Result<Lock, String> {
+    Lock::take(machine).map_err(|(NoLock::Held(why) | NoLock::Failed(why))| why)
 }
 
 fn is_local(node: &Node) -> bool {

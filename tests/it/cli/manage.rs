@@ -182,9 +182,42 @@ fn a_node_that_is_off_is_removed_on_the_word_of_the_operator() {
         machines.expect("node remove n2 --yes --is-off n2", 1, &["has accepted a login"]);
     }
     fs::write(machines.0.0.join("n2/login"), "echo No route to host >&2; exit 255").unwrap();
+    machines.expect("node remove n1 --yes --is-off n2", 1, &["n1 is the only node that runs"]);
     machines.expect("node remove n2 --yes --is-off n2", 0, &["must stay off"]);
     machines.expect("node remove n2 --yes --is-off n2", 0, &["n2 is not a node"]);
     machines.await_health(&["n1"]);
+}
+
+#[test]
+fn a_node_stays_while_no_other_can_run_its_service() {
+    let service = "[[service]]\nname = \"db\"\nresource = [{ kind = \"port\", port = 8001 }]\n";
+    let Some(Running { machines, .. }) = &Running::new("a_node_stays_while", service) else { return };
+    machines.run("n1", "quorate service move db n2 --yes && quorate node drain n1 --yes");
+    machines.expect("node remove n2 --yes", 1, &["No other node can run service db"]);
+}
+
+#[test]
+fn no_command_works_in_the_file_system_of_a_service() {
+    let Some(Running { machines, .. }) = &running("no_command_works_in") else { return };
+    let mount = "{ kind = 'mount', device = '/dev/sdb', directory = '/srv/db' }";
+    let service = format!("[[service]]\nname = 'db'\nresource = [{mount}]");
+    machines.run("n1", &format!("cd /etc/quorate; echo \"{service}\" >>cluster.toml; cp cluster.toml config"));
+    for command in ["setup", "cluster stop", "cluster restart", "node drain"] {
+        let script = format!("mount -t tmpfs none /srv; mkdir -p /srv/db/a; cd /srv/db/a; ! quorate {command} -y 2>&1");
+        assert!(unwrapped(&machines.run("n1", &script)).contains("/srv/db/a belongs to service db"));
+    }
+}
+
+/// The interrupted command's restart of n2 goes on, and the agent of n2 does not answer until that has ended.
+#[test]
+fn a_repeated_restart_does_not_take_itself_for_another_command() {
+    let Some(Running { machines, .. }) = &running("a_repeated_restart_does_not") else { return };
+    let login = "case $1 in *command.lock*) touch /etc/waited ;; *quorate*) [ -e /etc/waited ] || exit 3 ;; esac";
+    fs::write(machines.0.0.join("n2/login"), login).unwrap();
+    for command in ["cluster restart", "cluster restart n2"] {
+        machines.expect(&format!("{command} --yes"), 0, &[]);
+        machines.run("n2", "rm /etc/waited");
+    }
 }
 
 /// An interrupted run has upgraded n2, and has moved `web` there.
