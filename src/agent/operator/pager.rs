@@ -4,6 +4,9 @@ use crate::health::{Severity, Subjects, Trouble};
 
 /// A hook that has failed to take the health is tried again after this time. Pagers fail when networks do.
 const RETRY_MS: u64 = 30_000;
+/// An all-clear waits for at most this time while a reason is pending. The restart of a service hides the faults of its
+/// standbys for a moment, and they then have their brief grace time anew.
+const RELAPSE_MS: u64 = 10_000;
 
 /// The health that a hook is to be told.
 #[derive(Debug, PartialEq, Eq)]
@@ -24,6 +27,8 @@ pub struct Pager {
     is_new: bool,
     /// No page is sent before this time.
     retry_ms: u64,
+    /// The last time at which a reason counted, or a critical one was pending.
+    troubled_ms: u64,
 }
 
 impl Pager {
@@ -31,7 +36,7 @@ impl Pager {
     pub fn new(hook: usize) -> Pager {
         let mut own_failure = Subjects::NONE;
         own_failure.insert(Trouble::HookFailed.after(0).of(hook));
-        Pager { own_failure, told: Some(Subjects::NONE), is_new: true, retry_ms: 0 }
+        Pager { own_failure, told: Some(Subjects::NONE), is_new: true, retry_ms: 0, troubled_ms: 0 }
     }
 
     /// The page that has to be sent now.
@@ -40,13 +45,17 @@ impl Pager {
     /// `is_system_up`: the local file systems are mounted, so an open page of an earlier agent can be found.
     pub fn due(&mut self, now_ms: u64, lasting: &Subjects, gravest: Severity, is_system_up: bool) -> Option<Page> {
         let subjects = lasting.without(&self.own_failure);
+        if subjects != Subjects::NONE || gravest == Severity::Critical {
+            self.troubled_ms = now_ms;
+        }
         let is_news = self.told != Some(subjects);
         let may_owe_an_all_clear = self.is_new && is_system_up;
         if now_ms < self.retry_ms || !(is_news || may_owe_an_all_clear) {
             return None;
         }
         // An all-clear would be premature. In a new agent, even a fault that has paged before is pending again.
-        let least = if self.is_new { Severity::Degraded } else { Severity::Critical };
+        let may_relapse = self.is_new || now_ms < self.troubled_ms + RELAPSE_MS;
+        let least = if may_relapse { Severity::Degraded } else { Severity::Critical };
         if subjects == Subjects::NONE && gravest >= least {
             return None;
         }
@@ -86,18 +95,20 @@ mod tests {
         let page = |subjects| Some(Page { subjects, is_only_for_open_page: false });
         let mut pager = Pager::new(0);
         assert_eq!(pager.due(0, &none, Notice, false), None, "the record of an open page is not mounted yet");
-        for (lasting, gravest, expected) in [
-            (none, Degraded, None),
-            (none, Notice, Some(Page { subjects: none, is_only_for_open_page: true })),
-            (none, Notice, None),
-            (offline, Degraded, page(offline)),
-            (offline, Critical, None),
-            (none, Critical, None),
-            (none, Degraded, page(none)),
-            (own, Degraded, None),
-            (other, Degraded, page(other)),
+        for (now_s, lasting, gravest, expected) in [
+            (0, none, Degraded, None),
+            (0, none, Notice, Some(Page { subjects: none, is_only_for_open_page: true })),
+            (0, none, Notice, None),
+            (1, offline, Degraded, page(offline)),
+            (2, offline, Critical, None),
+            (20, none, Critical, None),
+            (29, none, Degraded, None),
+            (30, none, Degraded, page(none)),
+            (31, own, Degraded, None),
+            (32, other, Degraded, page(other)),
+            (33, none, Notice, page(none)),
         ] {
-            assert_eq!(pager.due(0, &lasting, gravest, true), expected, "{lasting:?} {gravest:?}");
+            assert_eq!(pager.due(now_s * 1000, &lasting, gravest, true), expected, "at {now_s} s");
         }
     }
 
