@@ -29,6 +29,11 @@ const TAGGED: usize = 32;
 // A blob occupies whole sectors of any supported size.
 const _: () = assert!(BLOB_BYTES_MAX.is_multiple_of(4096));
 
+/// Would the configurations with these versions overwrite each other?
+pub const fn share_a_place(version: u32, other: u32) -> bool {
+    version as usize % PLACES == other as usize % PLACES
+}
+
 impl Unit {
     /// Bytes of one copy.
     pub const fn config_bytes(self) -> usize {

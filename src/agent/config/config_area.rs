@@ -1,5 +1,7 @@
 //! Stores configurations on the quorum disk. The coordinator keeps the active one there, and a node that lacks a
 //! configuration named by a view reads it. A member on which `config apply` waits stores it too, with the same bytes.
+//! That member also stores its configuration ahead, while the others still fetch it: after a power cut in the moment of
+//! the agreement, no node could start without a copy.
 //!
 //! This uses a separate thread, so that a hanging disk blocks nothing else. Late writes are harmless, see
 //! `disk::config_area`.
@@ -13,6 +15,7 @@ use crate::agent::storage::disks::Opener;
 use crate::agent::worker::Worker;
 use crate::base::{ConfigStamp, Key, View};
 use crate::cluster::Node;
+use crate::disk::config_area::{COPIES, share_a_place};
 use crate::drv::disk::config_area::{AreaError, copy_memory};
 use crate::ui::snapshot::DiskCopy;
 use crate::wire::keys::KEYS;
@@ -96,7 +99,11 @@ pub struct ConfigArea {
     copy: DiskCopy,
     /// The configuration for whose copy a client has asked.
     asked: ConfigStamp,
-    /// Earliest time to store it.
+    /// A staged configuration that is to be stored ahead, and the number of copies that are left.
+    ahead: (ConfigStamp, usize),
+    /// The thread stores such a copy. If that fails, the copy of the active configuration tells.
+    is_storing_ahead: bool,
+    /// Earliest time to store the active configuration.
     keep_ms: Option<u64>,
     /// Earliest time to search for a missing configuration.
     search_ms: u64,
@@ -116,6 +123,8 @@ impl ConfigArea {
             disk: 0,
             copy: DiskCopy::Unknown,
             asked: ConfigStamp::NONE,
+            ahead: (ConfigStamp::NONE, 0),
+            is_storing_ahead: false,
             keep_ms: None,
             search_ms: 0,
             reported: Refusal::new(),
@@ -134,6 +143,11 @@ impl ConfigArea {
             self.asked = config;
             self.keep_ms = Some(now_ms);
         }
+    }
+
+    /// Stores a configuration that an operator has just given to this node, before the members agree on it.
+    pub fn store_ahead(&mut self, config: ConfigStamp) {
+        self.ahead = (config, COPIES);
     }
 
     /// The state of the active configuration's copy on the quorum disk, as far as this node has written it.
@@ -160,6 +174,7 @@ impl ConfigArea {
         if found.is_none() && self.blob.is_some() {
             match wanted {
                 Some(config) => self.search(now_ms, config, keys),
+                None if self.is_ahead_due(node) => self.keep_ahead(configs),
                 None => self.keep(now_ms, node, configs),
             }
         }
@@ -170,6 +185,9 @@ impl ConfigArea {
     fn take_done(&mut self, now_ms: u64) -> Option<ConfigStamp> {
         let Done { config, blob, what } = self.thread.collect()?;
         self.blob = Some(blob);
+        if std::mem::take(&mut self.is_storing_ahead) {
+            return None;
+        }
         match what {
             Outcome::Found => return Some(config),
             Outcome::Nothing => {}
@@ -199,6 +217,26 @@ impl ConfigArea {
         }
     }
 
+    /// A configuration that may never be agreed on must not take the place of the active one.
+    fn is_ahead_due(&self, node: &Node) -> bool {
+        let (config, copies_left) = self.ahead;
+        let has_own_place = |view: &View| !share_a_place(view.config.version, config.version);
+        copies_left > 0
+            && node.staged_config() == config
+            && node.followed().is_some_and(|(view, active)| active && has_own_place(view))
+    }
+
+    /// Writes the previous-key copy first, as `keep` does.
+    fn keep_ahead(&mut self, configs: &Configs) {
+        let (config, copies_left) = self.ahead;
+        let Some(blob) = &mut self.blob else { return };
+        let next = (0..copies_left).rev().find_map(|copy| Some((copy, configs.cover_for_disk(config, copy, blob)?)));
+        self.ahead.1 = next.as_ref().map_or(0, |(copy, _)| *copy);
+        let Some((copy, key)) = next else { return };
+        self.submit(config, Task::Write { copy, key });
+        self.is_storing_ahead = self.blob.is_none();
+    }
+
     /// Stores the active configuration if an active view uses it, and this node coordinates or was asked. Writes the
     /// previous-key copy first, which nodes with older images need, and finishes by erasing the previous-key copy in
     /// the alternate location.
@@ -222,11 +260,11 @@ impl ConfigArea {
         }
         let Some(blob) = &mut self.blob else { return };
         let what = match self.kept.1 {
-            0 => match configs.cover_running(1, blob) {
+            0 => match configs.cover_for_disk(config, 1, blob) {
                 Some(key) => Task::Write { copy: 1, key },
                 None => Task::Wipe { version: config.version, copy: 1 },
             },
-            1 => match configs.cover_running(0, blob) {
+            1 => match configs.cover_for_disk(config, 0, blob) {
                 Some(key) => Task::Write { copy: 0, key },
                 None => return,
             },

@@ -247,13 +247,14 @@ impl Configs {
         self.refused.as_ref().is_none_or(|(refused, again_ms, _)| *refused != config || now_ms >= *again_ms)
     }
 
-    /// Encodes the active configuration for the quorum disk. Copy 0 is encrypted with its own key, copy 1 with its
-    /// previous key.
-    pub fn cover_running(&self, copy: usize, into: &mut Blob) -> Option<Key> {
-        let mut cluster = blob::decode(&self.running.1).ok()?;
+    /// Encodes the active or staged configuration for the quorum disk. Copy 0 is encrypted with its own key, copy 1
+    /// with its previous key.
+    pub fn cover_for_disk(&self, config: ConfigStamp, copy: usize, into: &mut Blob) -> Option<Key> {
+        let held = [&self.running, &self.next].into_iter().find(|held| held.0 == config)?;
+        let mut cluster = blob::decode(&held.1).ok()?;
         let key = [Some(cluster.key), cluster.previous_key].get(copy).copied().flatten()?;
         let key = Key::new(&key);
-        secrets::encrypt(&mut cluster, &key, self.running.0);
+        secrets::encrypt(&mut cluster, &key, config);
         encode(&cluster, into).ok()?;
         Some(key)
     }

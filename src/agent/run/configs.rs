@@ -92,6 +92,9 @@ impl Agent {
     /// Applies an operator's configuration that has passed all checks.
     pub(super) fn apply(&mut self, settings: &Settings) {
         self.event_log.note_applied(clock::boottime_ms(), settings.stamp());
+        if let Some(area) = &mut self.config_area {
+            area.store_ahead(settings.stamp());
+        }
         self.stage(settings);
     }
 

@@ -10,6 +10,7 @@ use quorate::config::build::LAB_TIMING;
 use quorate::config::{Cluster, Heuristic, Probe, show};
 
 use crate::support::lab::{Lab, own_address, tolerate_stalls};
+use crate::support::process::wait_until;
 use crate::support::text::unwrapped;
 
 fn with_heuristic(cluster: &Cluster, probe: Probe) -> Cluster {
@@ -114,6 +115,20 @@ fn a_change_survives_a_power_cut_straight_after_its_success() {
         assert_eq!(status.active.version, version);
         assert!(lab.quorate(1, &["status", "--json"]).1.contains("not-installed"));
     }
+}
+
+/// No command waits here, so the coordinator would store the configuration only after two seconds.
+#[test]
+fn a_change_survives_a_power_cut_straight_after_the_agreement() {
+    let lab = Lab::new("power-cut-agreed", 2, |cluster| cluster.timing = LAB_TIMING);
+    let mut agents = lab.start_all();
+    let active = || Client::new(Some(&lab.socket(1))).report::<ConfigStatus>().map(|it| it.active.version).ok();
+    let file = lab.write_config("next", &Cluster { version: 2, ..lab.cluster.clone() });
+    lab.quorate(2, &["config", "apply", "--yes", "--timeout", "0", &file]);
+    wait_until("the members agree", || active() == Some(2));
+    agents.clear();
+    let _agents = lab.start_all();
+    assert_eq!(active(), Some(2));
 }
 
 /// With its old image the removed node would form a cluster of its own. There is no quorum disk that could tell it of

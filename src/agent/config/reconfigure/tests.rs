@@ -234,13 +234,14 @@ fn a_newer_offer_restarts_the_transfer() {
 fn the_quorum_disk_has_a_copy_for_both_keys() {
     let (keeper, mut blob) = (Configs::new(&next()), Blob::new());
     for (copy, key, readable) in [(0, [8; 32], false), (1, [7; 32], true)] {
-        assert!(keeper.cover_running(copy, &mut blob) == Some(Key::new(&key)), "copy {copy}");
+        assert!(keeper.cover_for_disk(keeper.running.0, copy, &mut blob) == Some(Key::new(&key)), "copy {copy}");
         assert!([[8; 32], [7; 32]].iter().all(|key| !blob.windows(32).any(|window| window == key)));
         let (mut behind, ..) = behind_and_ahead();
         assert_eq!(behind.finds(stamp(&next()), &blob).is_some(), readable);
         assert_eq!(behind.configs.next(), readable.then(next).as_ref());
     }
-    assert!(Configs::new(&cluster(1, 60)).cover_running(1, &mut blob).is_none(), "there is no previous key");
+    let first = Configs::new(&cluster(1, 60));
+    assert!(first.cover_for_disk(first.running.0, 1, &mut blob).is_none(), "there is no previous key");
 }
 
 #[test]
