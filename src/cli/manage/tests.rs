@@ -223,8 +223,8 @@ fn the_user_of_a_busy_mount_is_named_and_not_killed() {
 fn a_container_uses_a_mount_unless_the_unmount_reaches_its_copy() {
     let (_, rest) = quiesce::FACTS.split_once("containers() {").unwrap();
     let (function, _) = rest.split_once("\n}\n").unwrap();
-    let own = "1 0 8:1 / / rw shared:1; 2 1 253:0 / /storage rw shared:2";
-    // The lines of /proc/PID/mountinfo, without their ends.
+    let own = "1 0 8:1 / / rw shared:1; 2 1 253:0 / /storage rw shared:2 - gfs2 /dev/dm-0 rw";
+    // The lines of /proc/PID/mountinfo, most without their ends.
     for (mounts, is_user) in [
         (own, false),
         ("3 0 8:1 / / rw master:1; 4 3 253:0 / /storage rw master:2", false),

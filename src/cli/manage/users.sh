@@ -33,7 +33,7 @@ containers() {
 		}
 		{ split($1, name, "[/:]"); pid = name[3]; id = name[5]; mount = pid " " id }
 		pid != "self" && ("self " id) in parents { next }
-		pid == "self" && $5 == ENVIRON["field"] { device = $3 }
+		pid == "self" && $5 == ENVIRON["field"] && / - (gfs2|ocfs2) / { device = $3 }
 		{ parents[mount] = pid " " $2; devices[mount] = $3; roots[mount] = $4; points[mount] = $5 }
 		/ (master|shared):/ { follows[mount] = 1 }
 		END {
