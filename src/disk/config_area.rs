@@ -1,9 +1,9 @@
 //! The configuration area of the quorum disk. It holds the agreed configuration for nodes that boot from an older image
 //! while no other node is running.
 //!
-//! The area follows the node records. Configurations with even and odd versions are stored in different places, in two
-//! copies each: one signed with the configuration's own key, one with its previous key if it has one. A copy consists
-//! of a record and, in the units after it, the blob (`config::blob`, with its secrets encrypted).
+//! The area follows the node records. Each [`Place`] has room for two copies of one configuration: one signed with the
+//! configuration's own key, one with its previous key if it has one. A copy consists of a record and, in the units
+//! after it, the blob (`config::blob`, with its secrets encrypted).
 //!
 //! This area is a cache, not evidence. A node reads a configuration from here only after a view or a slot has shown
 //! that it is active. So it does not matter which node wrote last, or what an interrupted write left.
@@ -18,8 +18,7 @@ use crate::base::{ClusterId, ConfigStamp, Key};
 pub const MAGIC: &[u8; 4] = b"QRTK";
 /// Copies of one configuration.
 pub const COPIES: usize = 2;
-/// Places: one for even versions, one for odd ones.
-const PLACES: usize = 2;
+const PLACES: usize = 3;
 /// Copies in the whole area.
 pub const COPIES_OF_ALL: usize = PLACES * COPIES;
 
@@ -29,9 +28,25 @@ const TAGGED: usize = 32;
 // A blob occupies whole sectors of any supported size.
 const _: () = assert!(BLOB_BYTES_MAX.is_multiple_of(4096));
 
-/// Would the configurations with these versions overwrite each other?
-pub const fn share_a_place(version: u32, other: u32) -> bool {
-    version as usize % PLACES == other as usize % PLACES
+/// The parts of the area, in their order on the disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Place {
+    /// For an active configuration with an even version.
+    Even,
+    /// For an active configuration with an odd version.
+    Odd,
+    /// For a configuration that may never be agreed on, and must not overwrite the active one.
+    Ahead,
+}
+
+impl Place {
+    /// All places.
+    pub const ALL: [Place; PLACES] = [Place::Even, Place::Odd, Place::Ahead];
+
+    /// The place of the active configuration with this version.
+    pub const fn of(version: u32) -> Place {
+        if version.is_multiple_of(2) { Place::Even } else { Place::Odd }
+    }
 }
 
 impl Unit {
@@ -40,13 +55,13 @@ impl Unit {
         self.bytes() + BLOB_BYTES_MAX
     }
 
-    /// Byte offset of a copy of the configuration with this version.
-    pub const fn config_offset(self, version: u32, copy: usize) -> usize {
+    /// Byte offset of a copy.
+    pub const fn config_offset(self, place: Place, copy: usize) -> usize {
         assert!(copy < COPIES);
-        self.area_bytes() + (version as usize % PLACES * COPIES + copy) * self.config_bytes()
+        self.area_bytes() + (place as usize * COPIES + copy) * self.config_bytes()
     }
 
-    /// Bytes of a quorum disk including the configuration area: 394 KiB, or 660 KiB with 4096-byte sectors.
+    /// Bytes of a quorum disk including the configuration area: 462 KiB, or 732 KiB with 4096-byte sectors.
     pub const fn whole_bytes(self) -> usize {
         self.area_bytes() + COPIES_OF_ALL * self.config_bytes()
     }
@@ -133,9 +148,8 @@ mod tests {
         for sector in [512, 1024, 2048, 4096] {
             let unit = unit(sector);
             let mut offset = unit.area_bytes();
-            for (version, copy) in [(2, 0), (2, 1), (3, 0), (3, 1)] {
-                assert_eq!(unit.config_offset(version, copy), offset);
-                assert_eq!(unit.config_offset(version + 2, copy), offset);
+            for (place, copy) in Place::ALL.into_iter().flat_map(|place| [(place, 0), (place, 1)]) {
+                assert_eq!(unit.config_offset(place, copy), offset);
                 assert_eq!((offset % sector as usize, unit.config_bytes() % sector as usize), (0, 0));
                 offset += unit.config_bytes();
             }

@@ -214,6 +214,8 @@ pub struct ConfigInfo {
     pub has_old_settings: bool,
     /// Its copy on the quorum disk.
     pub copy: DiskCopy,
+    /// An operator's next configuration, which the core gets once it is on the quorum disk.
+    pub held: Option<ConfigStamp>,
 }
 
 /// An agent's knowledge of the copy of the active configuration on the quorum disk.

@@ -1,7 +1,7 @@
 //! Stores configurations on the quorum disk. The coordinator keeps the active one there, and a node that lacks a
 //! configuration named by a view reads it. A member on which `config apply` waits stores it too, with the same bytes.
-//! That member also stores its configuration ahead, while the others still fetch it: after a power cut in the moment of
-//! the agreement, no node could start without a copy.
+//! That member also stores its configuration ahead, before it offers it to the others: after a power cut in the moment
+//! of the agreement, no node could start without a copy.
 //!
 //! This uses a separate thread, so that a hanging disk blocks nothing else. Late writes are harmless, see
 //! `disk::config_area`.
@@ -15,7 +15,7 @@ use crate::agent::storage::disks::Opener;
 use crate::agent::worker::Worker;
 use crate::base::{ConfigStamp, Key, View};
 use crate::cluster::Node;
-use crate::disk::config_area::{COPIES, share_a_place};
+use crate::disk::config_area::{COPIES, Place};
 use crate::drv::disk::config_area::{AreaError, copy_memory};
 use crate::ui::snapshot::DiskCopy;
 use crate::wire::keys::KEYS;
@@ -26,7 +26,7 @@ const KEEP_AFTER_MS: u64 = 2_000;
 /// Delay after a disk error.
 const RETRY_MS: u64 = 30_000;
 /// The number of steps that store a configuration; see `keep`.
-const STEPS: u32 = 3;
+const STEPS: u32 = 4;
 /// Interval between searches for a configuration.
 const SEARCH_MS: u64 = 2_000;
 
@@ -36,13 +36,13 @@ pub trait Area: Send {
     fn write(
         &mut self,
         config: ConfigStamp,
-        copy: usize,
+        copy: (Place, usize),
         blob: &[u8],
         key: &Key,
         memory: &mut [u8],
     ) -> Result<(), AreaError>;
-    /// Ensures that this copy of a configuration with this version is erased.
-    fn wipe(&mut self, version: u32, copy: usize, memory: &mut [u8]) -> Result<(), AreaError>;
+    /// Ensures that this copy is erased.
+    fn wipe(&mut self, copy: (Place, usize), memory: &mut [u8]) -> Result<(), AreaError>;
     /// Returns the blob of this configuration.
     fn read<'m>(
         &mut self,
@@ -60,15 +60,8 @@ struct Job {
 }
 
 enum Task {
-    Write {
-        copy: usize,
-        key: Key,
-    },
-    /// Erases a copy of the configuration with this version.
-    Wipe {
-        version: u32,
-        copy: usize,
-    },
+    Write { copy: (Place, usize), key: Key },
+    Wipe((Place, usize)),
     Read([Option<Key>; KEYS]),
 }
 
@@ -99,10 +92,10 @@ pub struct ConfigArea {
     copy: DiskCopy,
     /// The configuration for whose copy a client has asked.
     asked: ConfigStamp,
-    /// A staged configuration that is to be stored ahead, and the number of copies that are left.
+    /// A configuration that is to be stored ahead, and the number of copies that are left.
     ahead: (ConfigStamp, usize),
     /// The thread stores such a copy. If that fails, the copy of the active configuration tells.
-    is_storing_ahead: bool,
+    has_job_ahead: bool,
     /// Earliest time to store the active configuration.
     keep_ms: Option<u64>,
     /// Earliest time to search for a missing configuration.
@@ -124,7 +117,7 @@ impl ConfigArea {
             copy: DiskCopy::Unknown,
             asked: ConfigStamp::NONE,
             ahead: (ConfigStamp::NONE, 0),
-            is_storing_ahead: false,
+            has_job_ahead: false,
             keep_ms: None,
             search_ms: 0,
             reported: Refusal::new(),
@@ -146,8 +139,14 @@ impl ConfigArea {
     }
 
     /// Stores a configuration that an operator has just given to this node, before the members agree on it.
-    pub fn store_ahead(&mut self, config: ConfigStamp) {
+    pub fn store_ahead(&mut self, now_ms: u64, node: &Node, config: ConfigStamp) {
+        self.store_now(now_ms, node);
         self.ahead = (config, COPIES);
+    }
+
+    /// True until the configuration of `store_ahead` is stored, or that has failed.
+    pub fn is_storing_ahead(&self) -> bool {
+        self.ahead.1 > 0 || self.has_job_ahead
     }
 
     /// The state of the active configuration's copy on the quorum disk, as far as this node has written it.
@@ -185,7 +184,7 @@ impl ConfigArea {
     fn take_done(&mut self, now_ms: u64) -> Option<ConfigStamp> {
         let Done { config, blob, what } = self.thread.collect()?;
         self.blob = Some(blob);
-        if std::mem::take(&mut self.is_storing_ahead) {
+        if std::mem::take(&mut self.has_job_ahead) {
             return None;
         }
         match what {
@@ -217,13 +216,11 @@ impl ConfigArea {
         }
     }
 
-    /// A configuration that may never be agreed on must not take the place of the active one.
+    /// The active configuration may have its only copy in the place ahead, so it is stored first.
     fn is_ahead_due(&self, node: &Node) -> bool {
-        let (config, copies_left) = self.ahead;
-        let has_own_place = |view: &View| !share_a_place(view.config.version, config.version);
-        copies_left > 0
-            && node.staged_config() == config
-            && node.followed().is_some_and(|(view, active)| active && has_own_place(view))
+        let (active, _) = node.configs_of(node.id());
+        let has_failed = matches!(self.copy, DiskCopy::Failed | DiskCopy::NoRoom);
+        self.ahead.1 > 0 && self.kept.0 == active && (self.kept.1 >= COPIES as u32 || has_failed)
     }
 
     /// Writes the previous-key copy first, as `keep` does.
@@ -233,13 +230,13 @@ impl ConfigArea {
         let next = (0..copies_left).rev().find_map(|copy| Some((copy, configs.cover_for_disk(config, copy, blob)?)));
         self.ahead.1 = next.as_ref().map_or(0, |(copy, _)| *copy);
         let Some((copy, key)) = next else { return };
-        self.submit(config, Task::Write { copy, key });
-        self.is_storing_ahead = self.blob.is_none();
+        self.submit(config, Task::Write { copy: (Place::Ahead, copy), key });
+        self.has_job_ahead = self.blob.is_none();
     }
 
     /// Stores the active configuration if an active view uses it, and this node coordinates or was asked. Writes the
-    /// previous-key copy first, which nodes with older images need, and finishes by erasing the previous-key copy in
-    /// the alternate location.
+    /// previous-key copy first, which nodes with older images need, and finishes by erasing the previous-key copies in
+    /// the other places.
     fn keep(&mut self, now_ms: u64, node: &Node, configs: &mut Configs) {
         let (config, _) = node.configs_of(node.id());
         let is_asked = self.asked == config;
@@ -259,16 +256,19 @@ impl ConfigArea {
             return;
         }
         let Some(blob) = &mut self.blob else { return };
+        let place = Place::of(config.version);
         let what = match self.kept.1 {
             0 => match configs.cover_for_disk(config, 1, blob) {
-                Some(key) => Task::Write { copy: 1, key },
-                None => Task::Wipe { version: config.version, copy: 1 },
+                Some(key) => Task::Write { copy: (place, 1), key },
+                None => Task::Wipe((place, 1)),
             },
             1 => match configs.cover_for_disk(config, 0, blob) {
-                Some(key) => Task::Write { copy: 0, key },
+                Some(key) => Task::Write { copy: (place, 0), key },
                 None => return,
             },
-            2 => Task::Wipe { version: config.version.wrapping_add(1), copy: 1 },
+            // The copy of a pending change stays, until the next activation.
+            3 if configs.next().is_none() => Task::Wipe((Place::Ahead, 1)),
+            2 | 3 => Task::Wipe((Place::of(config.version.wrapping_add(1)), 1)),
             _ => return,
         };
         self.submit(config, what);
@@ -295,8 +295,8 @@ fn run(job: Job, opener: &mut Opener<dyn Area>, memory: &mut [u8]) -> Done {
                 device.write(config, *copy, &blob, key, memory).map_err(failed)?;
                 Ok(Outcome::Kept)
             }
-            Task::Wipe { version, copy } => {
-                device.wipe(*version, *copy, memory).map_err(failed)?;
+            Task::Wipe(copy) => {
+                device.wipe(*copy, memory).map_err(failed)?;
                 Ok(Outcome::Kept)
             }
             Task::Read(keys) => match device.read(config, keys, memory).map_err(failed)? {
@@ -330,11 +330,18 @@ mod tests {
     struct Fake(Option<&'static [u8]>);
 
     impl Area for Fake {
-        fn write(&mut self, _: ConfigStamp, _: usize, _: &[u8], _: &Key, _: &mut [u8]) -> Result<(), AreaError> {
+        fn write(
+            &mut self,
+            _: ConfigStamp,
+            _: (Place, usize),
+            _: &[u8],
+            _: &Key,
+            _: &mut [u8],
+        ) -> Result<(), AreaError> {
             self.0.map(drop).ok_or(AreaError::Disk(BlockError::NotADisk))
         }
 
-        fn wipe(&mut self, _: u32, _: usize, _: &mut [u8]) -> Result<(), AreaError> {
+        fn wipe(&mut self, _: (Place, usize), _: &mut [u8]) -> Result<(), AreaError> {
             Ok(())
         }
 
@@ -430,7 +437,7 @@ mod tests {
             opened += 1;
             Ok(Box::new(Fake(held[opened - 1])) as _)
         });
-        let done = run(job(Task::Write { copy: 0, key: Key::new(&[1; 32]) }), &mut opener, &mut []);
+        let done = run(job(Task::Write { copy: (Place::Even, 0), key: Key::new(&[1; 32]) }), &mut opener, &mut []);
         assert!(matches!(&done.what, Outcome::Failed(why, DiskCopy::Failed) if why.contains("not a block device")));
         assert!(matches!(run(read(), &mut opener, &mut []).what, Outcome::Found));
     }

@@ -102,7 +102,7 @@ impl Configs {
     /// Checks the operator's complete blob. Returns the settings for the core if it may be staged.
     /// `is_off`: see `change::removes_only`.
     pub fn apply(&mut self, node: &Node, running: &Cluster, is_off: &str) -> Result<Settings, Refusal> {
-        let staged = node.staged_config().version;
+        let staged = node.staged_config().version.max(self.next.0.version);
         let cluster = blob::decode(&self.incoming).map_err(because)?;
         if cluster.version <= staged {
             return Err(because(format_args!(
@@ -173,6 +173,11 @@ impl Configs {
     /// The fingerprint of the active configuration, with the settings that wait for the next agent.
     pub fn running_fingerprint(&self) -> u64 {
         self.running_fingerprint
+    }
+
+    /// The stamp of `next`, or `ConfigStamp::NONE`.
+    pub fn next_stamp(&self) -> ConfigStamp {
+        self.next.0
     }
 
     /// The staged configuration.

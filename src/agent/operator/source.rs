@@ -105,7 +105,14 @@ impl Source<'_> {
             in_kernel_domain: process::is_in_kernel_domain(),
             has_watchdog: reset::has_watchdog(),
         };
-        use_snapshot(&Snapshot { status: &node.status(now_ms), agent: &agent, traces: event_log.ring() });
+        let mut status = node.status(now_ms);
+        // To an operator the change is pending from the moment in which the agent has accepted it.
+        if let Some(held) = self.config.held
+            && let Some(own) = status.nodes.iter_mut().find(|it| it.id == node.id())
+        {
+            own.staged = held;
+        }
+        use_snapshot(&Snapshot { status: &status, agent: &agent, traces: event_log.ring() });
     }
 }
 

@@ -3,7 +3,7 @@
 use super::Agent;
 use crate::agent::host::watchdog;
 use crate::agent::machine::Machine;
-use crate::base::{NodeId, NodeSet};
+use crate::base::{ConfigStamp, NodeId, NodeSet};
 use crate::cluster::Settings;
 use crate::cluster::event::Event;
 use crate::cluster::leaving::Leaving;
@@ -38,6 +38,7 @@ impl Agent {
         ConfigInfo {
             boots_with_another: !self.installed.is(self.configs.running_fingerprint()),
             has_old_settings: self.has_old_settings,
+            held: self.config_held_until_ms.map(|_| self.configs.next_stamp()),
             copy: self.config_area.as_ref().map_or(DiskCopy::Unknown, |area| area.copy(&self.node)),
         }
     }
@@ -60,7 +61,9 @@ impl Agent {
     pub(super) fn take_configs(&mut self) {
         let now_ms = clock::boottime_ms();
         let stays = self.leaving == Leaving::No;
-        if stays && let Some((to, message)) = self.configs.turn(now_ms, &self.node) {
+        // A peer's configuration would replace the one that is held back.
+        let may_fetch = stays && self.config_held_until_ms.is_none();
+        if may_fetch && let Some((to, message)) = self.configs.turn(now_ms, &self.node) {
             self.machine.peers.send(NodeSet::of(to), self.machine.incarnation, &message);
         }
         let Agent { node, machine, configs, config_area, cluster, .. } = self;
@@ -72,6 +75,7 @@ impl Agent {
             log::info!("read configuration {config} from the quorum disk");
             self.stage(&settings);
         }
+        self.stage_when_stored(now_ms);
     }
 
     /// Processes a file that an operator named on a console.
@@ -91,15 +95,31 @@ impl Agent {
 
     /// Applies an operator's configuration that has passed all checks.
     pub(super) fn apply(&mut self, settings: &Settings) {
-        self.event_log.note_applied(clock::boottime_ms(), settings.stamp());
-        if let Some(area) = &mut self.config_area {
-            area.store_ahead(settings.stamp());
+        let now_ms = clock::boottime_ms();
+        self.event_log.note_applied(now_ms, settings.stamp());
+        let is_member = self.node.followed().is_some();
+        let (true, Some(area)) = (is_member, &mut self.config_area) else { return self.stage(settings) };
+        area.store_ahead(now_ms, &self.node, settings.stamp());
+        // The core must not go on to agree on a configuration whose blob has just been replaced.
+        if self.node.staged_config() != ConfigStamp::NONE {
+            return self.stage(settings);
         }
-        self.stage(settings);
+        self.config_held_until_ms = Some(now_ms + u64::from(self.cluster.timing.io_timeout_ms));
+    }
+
+    /// Stages the configuration that `apply` has held back. A quorum disk that has failed must not prevent a change.
+    fn stage_when_stored(&mut self, now_ms: u64) {
+        let is_storing = self.config_area.as_ref().is_some_and(|area| area.is_storing_ahead());
+        if self.config_held_until_ms.take_if(|until_ms| !is_storing || now_ms >= *until_ms).is_some()
+            && let Some(next) = self.configs.next()
+        {
+            self.stage(&Settings::from_cluster(next));
+        }
     }
 
     /// Stages a configuration in the core, and accepts its key from peers.
     pub(super) fn stage(&mut self, settings: &Settings) {
+        self.config_held_until_ms = None;
         self.machine.peers.expect(self.configs.next());
         self.step(Event::Config(settings));
     }

@@ -118,6 +118,8 @@ pub struct Agent {
     /// The state of the operating system last reported to the core.
     system: System,
     root_disk: RootDisk,
+    /// Set while an operator's configuration waits for its copy on the quorum disk: the end of that wait.
+    config_held_until_ms: Option<u64>,
     last_run: LastRun,
     event_log: Box<EventLog>,
     operator: Operator,
@@ -236,6 +238,7 @@ impl Agent {
             host: Host::new(emulated, early::is_daemon()),
             system: System::Booting,
             root_disk: RootDisk::start(root_disk::PROGRAM)?,
+            config_held_until_ms: None,
             last_run,
             event_log: Box::new(EventLog::new()),
             operator: Operator::new(consoles, server, hooks, now_ms),

@@ -10,6 +10,7 @@ use super::disks::{Opener, Qdisk, Target};
 use crate::agent::config::config_area::Area;
 use crate::base::{ConfigStamp, Key, NodeId, NodeSet};
 use crate::config::Cluster;
+use crate::disk::config_area::Place;
 use crate::disk::{DiskError, Expect, Image, Slot};
 use crate::drv::disk::block::{BlockError, Doing};
 use crate::drv::disk::config_area::{self, AreaError};
@@ -204,7 +205,7 @@ impl Area for KeptOn {
     fn write(
         &mut self,
         config: ConfigStamp,
-        copy: usize,
+        copy: (Place, usize),
         blob: &[u8],
         key: &Key,
         memory: &mut [u8],
@@ -212,8 +213,8 @@ impl Area for KeptOn {
         self.guarded(|area| area.write(config, copy, blob, key, memory))
     }
 
-    fn wipe(&mut self, version: u32, copy: usize, memory: &mut [u8]) -> Result<(), AreaError> {
-        self.guarded(|area| area.wipe(version, copy, memory))
+    fn wipe(&mut self, copy: (Place, usize), memory: &mut [u8]) -> Result<(), AreaError> {
+        self.guarded(|area| area.wipe(copy, memory))
     }
 
     fn read<'m>(

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use super::block::{Access, AlignedBuf, BlockError, BlockFile};
 use crate::base::{ConfigStamp, Key};
+use crate::disk::config_area::Place;
 use crate::disk::{Expect, Unit, config_area, header, record};
 
 /// Why a configuration was not read or written.
@@ -78,14 +79,13 @@ impl ConfigArea {
     pub fn write(
         &self,
         config: ConfigStamp,
-        copy: usize,
+        (place, copy): (Place, usize),
         blob: &[u8],
         key: &Key,
         memory: &mut [u8],
     ) -> Result<(), AreaError> {
         self.is_ours(memory)?;
-        let (unit, cluster, at) =
-            (self.unit, self.expect.cluster, self.unit.config_offset(config.version, copy) as u64);
+        let (unit, cluster, at) = (self.unit, self.expect.cluster, self.unit.config_offset(place, copy) as u64);
         let memory = &mut memory[..unit.config_bytes()];
         self.file.read_at(memory, at)?;
         if config_area::decode(memory, unit, cluster, config, &[Some(key.clone())]) == Some(blob) {
@@ -96,9 +96,9 @@ impl ConfigArea {
     }
 
     /// Ensures that this copy is erased.
-    pub fn wipe(&self, version: u32, copy: usize, memory: &mut [u8]) -> Result<(), AreaError> {
+    pub fn wipe(&self, (place, copy): (Place, usize), memory: &mut [u8]) -> Result<(), AreaError> {
         self.is_ours(memory)?;
-        let at = self.unit.config_offset(version, copy) as u64;
+        let at = self.unit.config_offset(place, copy) as u64;
         let memory = &mut memory[..self.unit.config_bytes()];
         self.file.read_at(memory, at)?;
         if memory.iter().all(|byte| *byte == 0) {
@@ -118,10 +118,12 @@ impl ConfigArea {
         self.is_ours(memory)?;
         let (unit, cluster) = (self.unit, self.expect.cluster);
         let memory = &mut memory[..unit.config_bytes()];
-        for copy in 0..config_area::COPIES {
-            self.file.read_at(memory, unit.config_offset(config.version, copy) as u64)?;
-            if config_area::decode(memory, unit, cluster, config, keys).is_some() {
-                return Ok(config_area::decode(memory, unit, cluster, config, keys));
+        for place in [Place::of(config.version), Place::Ahead] {
+            for copy in 0..config_area::COPIES {
+                self.file.read_at(memory, unit.config_offset(place, copy) as u64)?;
+                if config_area::decode(memory, unit, cluster, config, keys).is_some() {
+                    return Ok(config_area::decode(memory, unit, cluster, config, keys));
+                }
             }
         }
         Ok(None)
@@ -178,19 +180,22 @@ mod tests {
         let area = ConfigArea::open(&path, expect()).unwrap();
         assert_eq!(area.read(CONFIG, &keys(1), &mut memory).unwrap(), None);
         for (copy, key) in [(0, 1), (1, 2)] {
-            area.write(CONFIG, copy, b"blob", &Key::new(&[key; 32]), &mut memory).unwrap();
+            area.write(CONFIG, (Place::Even, copy), b"blob", &Key::new(&[key; 32]), &mut memory).unwrap();
             assert_eq!(area.read(CONFIG, &keys(key), &mut memory).unwrap(), Some(&b"blob"[..]));
         }
         assert_eq!(area.read(CONFIG, &keys(1), &mut memory).unwrap(), Some(&b"blob"[..]), "the first copy must remain");
         assert_eq!(area.read(CONFIG, &keys(3), &mut memory).unwrap(), None);
-        area.wipe(CONFIG.version, 1, &mut memory).unwrap();
+        area.wipe((Place::Even, 1), &mut memory).unwrap();
         assert_eq!(
             area.read(CONFIG, &keys(2), &mut memory).unwrap(),
             None,
             "the copy for the previous key must be erased"
         );
-        let next = ConfigStamp { version: 3, digest: 9 };
-        area.write(next, 0, b"next", &Key::new(&[1; 32]), &mut memory).unwrap();
+        for (version, place) in [(3, Place::of(3)), (4, Place::Ahead)] {
+            let next = ConfigStamp { version, digest: 9 };
+            area.write(next, (place, 0), b"next", &Key::new(&[1; 32]), &mut memory).unwrap();
+            assert_eq!(area.read(next, &keys(1), &mut memory).unwrap(), Some(&b"next"[..]));
+        }
         assert_eq!(
             area.read(CONFIG, &keys(1), &mut memory).unwrap(),
             Some(&b"blob"[..]),
@@ -207,9 +212,11 @@ mod tests {
             let before = std::fs::read(&path).unwrap();
             let mut memory = copy_memory();
             let area = ConfigArea::open(&path, expect()).unwrap();
-            let error = area.write(CONFIG, 0, b"blob", &Key::new(&[1; 32]), &mut memory).unwrap_err();
+            let error = area.write(CONFIG, (Place::Even, 0), b"blob", &Key::new(&[1; 32]), &mut memory).unwrap_err();
             assert_eq!(matches!(error, AreaError::Small { .. }), name == "small", "{error}");
-            assert!(area.read(CONFIG, &keys(1), &mut memory).is_err() && area.wipe(2, 0, &mut memory).is_err());
+            assert!(
+                area.read(CONFIG, &keys(1), &mut memory).is_err() && area.wipe((Place::Even, 0), &mut memory).is_err()
+            );
             assert_eq!(std::fs::read(&path).unwrap(), before, "{name}");
             std::fs::remove_file(path).unwrap();
         }
@@ -220,7 +227,10 @@ mod tests {
         let zeros = vec![0; whole];
         let file = std::fs::OpenOptions::new().write(true).open(&path).unwrap();
         std::os::unix::fs::FileExt::write_all_at(&file, &zeros, 0).unwrap();
-        assert!(matches!(area.write(CONFIG, 0, b"blob", &Key::new(&[1; 32]), &mut memory), Err(AreaError::Header)));
+        assert!(matches!(
+            area.write(CONFIG, (Place::Even, 0), b"blob", &Key::new(&[1; 32]), &mut memory),
+            Err(AreaError::Header)
+        ));
         assert_eq!(std::fs::read(&path).unwrap(), zeros);
         std::fs::remove_file(path).unwrap();
     }

@@ -120,15 +120,21 @@ fn a_change_survives_a_power_cut_straight_after_its_success() {
 /// No command waits here, so the coordinator would store the configuration only after two seconds.
 #[test]
 fn a_change_survives_a_power_cut_straight_after_the_agreement() {
-    let lab = Lab::new("power-cut-agreed", 2, |cluster| cluster.timing = LAB_TIMING);
-    let mut agents = lab.start_all();
-    let active = || Client::new(Some(&lab.socket(1))).report::<ConfigStatus>().map(|it| it.active.version).ok();
-    let file = lab.write_config("next", &Cluster { version: 2, ..lab.cluster.clone() });
-    lab.quorate(2, &["config", "apply", "--yes", "--timeout", "0", &file]);
-    wait_until("the members agree", || active() == Some(2));
-    agents.clear();
-    let _agents = lab.start_all();
-    assert_eq!(active(), Some(2));
+    for (members, version) in [(2, 2), (2, 3), (1, 3)] {
+        let lab = Lab::new("power-cut-agreed", 2, |cluster| cluster.timing = LAB_TIMING);
+        let mut agents = lab.start_all();
+        if members == 1 {
+            drop(agents.pop());
+            agents[0].wait_line("Fenced my-vm2");
+        }
+        let active = || Client::new(Some(&lab.socket(1))).report::<ConfigStatus>().map(|it| it.active.version).ok();
+        let file = lab.write_config("next", &Cluster { version, ..lab.cluster.clone() });
+        lab.quorate(members, &["config", "apply", "--yes", "--timeout", "0", &file]);
+        wait_until("the members agree", || active() == Some(version));
+        agents.clear();
+        let _agents = lab.start_all();
+        assert_eq!(active(), Some(version));
+    }
 }
 
 /// With its old image the removed node would form a cluster of its own. There is no quorum disk that could tell it of

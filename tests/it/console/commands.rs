@@ -108,7 +108,7 @@ fn a_change_is_done_only_with_its_copy_on_the_quorum_disk() {
         let mut status = active();
         status.qdisk.as_mut().unwrap().usable = is_usable;
         with(&status, &cluster(), |snapshot| {
-            let config = ConfigInfo { copy, boots_with_another, has_old_settings: false };
+            let config = ConfigInfo { copy, boots_with_another, ..ConfigInfo::default() };
             let agent = &quorate::ui::AgentInfo { config, ..*snapshot.agent };
             let reply =
                 crate::support::scene::reply::<()>("config store", &quorate::ui::Snapshot { agent, ..*snapshot });

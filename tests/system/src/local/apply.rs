@@ -78,7 +78,8 @@ fn config(nodes: u8, version: u32, interval_ms: u32) -> Result<Config> {
 /// The number of configurations on a quorum disk that this key can authenticate.
 fn opened(disk: &[u8], key: &[u8; 32]) -> usize {
     let (unit, cluster, key) = (Unit::SMALLEST, ClusterId(CLUSTER), [Some(Key::new(key))]);
-    let places = (0..2).flat_map(|version| (0..COPIES).map(move |copy| unit.config_offset(version, copy)));
+    let places =
+        config_area::Place::ALL.into_iter().flat_map(|it| (0..COPIES).map(move |copy| unit.config_offset(it, copy)));
     let copies = places.filter_map(|at| disk.get(at..at + unit.config_bytes()));
     let opens = |copy: &&[u8]| {
         let named = config_area::named(first_record(copy), cluster);
