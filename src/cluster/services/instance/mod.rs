@@ -381,7 +381,7 @@ impl Instance {
             // The command reports only what is observed after its request.
             if self.state == State::Running {
                 self.unverified = self.spec.all().without(self.spec.requirements());
-                self.due_ms = [0; RESOURCES_MAX];
+                self.bring_checks_forward(RESOURCES_MAX, cx);
             }
         }
         self.leave_to_operator(request.force);

@@ -215,15 +215,20 @@ impl Instance {
             return self.warnings.tolerate(failure, timeout_ms);
         }
         // An earlier mount may be the cause, and must get to say so before the time is up.
-        for (earlier, due_ms) in self.due_ms[..index].iter_mut().enumerate() {
-            if !self.warnings.is_repeated(earlier) {
-                *due_ms = cx.now_ms.min(*due_ms);
-            }
-        }
+        self.bring_checks_forward(index, cx);
         self.warnings.count(index, cx.now_ms - begun_ms);
         let has_time = self.warnings.tolerate(failure, timeout_ms);
         self.warnings.count(index, self.due_ms[index].saturating_sub(cx.now_ms));
         has_time
+    }
+
+    /// Makes the checks of the first resources due. One that is repeated keeps its time, since that wait is counted.
+    pub(super) fn bring_checks_forward(&mut self, count: usize, cx: &Context<'_>) {
+        for (index, due_ms) in self.due_ms[..count].iter_mut().enumerate() {
+            if !self.warnings.is_repeated(index) {
+                *due_ms = cx.now_ms.min(*due_ms);
+            }
+        }
     }
 
     fn probed(&mut self, outcome: Outcome, cx: &Context<'_>, effects: &mut dyn Effects) {

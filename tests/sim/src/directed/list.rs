@@ -385,6 +385,7 @@ macro_rules! each_directed_scenario {
             s11_late_probe_is_repeated,
             s11_frozen_mount_is_only_told,
             s11_failing_check_program_has_three_time_limits,
+            s11_commands_do_not_hasten_a_restart,
             s12_standby_with_a_warning_still_tries,
             s13_service_leaves_a_dead_root_disk,
             place_upgrade_is_no_failure,

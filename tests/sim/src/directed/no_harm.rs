@@ -556,6 +556,17 @@ pub(super) fn s11_failing_check_program_has_three_time_limits() {
     assert_eq!((times(&world, Start, DAEMON).len(), times(&world, Start, MOUNT).len()), (2, 1));
 }
 
+/// S11: a command makes the checks due, but does not use up the time of one that is repeated.
+pub(super) fn s11_commands_do_not_hasten_a_restart() {
+    let mut world = running(&[web(&[2, 3])]);
+    world.add_defect(Defect::CheckSays(Fault::CheckFailed(1)), set(&[2]), DAEMON, 30 * S);
+    let until = world.now() + 20 * S;
+    while world.now() < until {
+        command(&mut world, Verb::Start, 0);
+    }
+    assert_eq!(times(&world, Start, DAEMON).len(), 1);
+}
+
 /// S12: a standby tells that its start may fail, and takes over all the same.
 pub(super) fn s12_standby_with_a_warning_still_tries() {
     let mut world = running(&[web(&[2, 3])]);
