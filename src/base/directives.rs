@@ -101,15 +101,20 @@ pub struct Directive {
     pub flags: Flags,
     /// The node to which an operator has moved it, for as long as it can run there.
     pub moved_to: Option<NodeId>,
+    /// A node on which its last start has failed. That node would forget this when it reboots (rule S12).
+    pub failed_on: Option<NodeId>,
 }
 
 impl Directive {
     /// The directive of a service about which nothing was decided.
-    pub const NONE: Directive = Directive { flags: Flags::empty(), moved_to: None };
+    pub const NONE: Directive = Directive { flags: Flags::empty(), moved_to: None, failed_on: None };
 
     /// Carries out a request about this service.
     fn amend(&mut self, request: ServiceRequest) {
         let cleared = Flags::STOPPED | Flags::CONFLICT | Flags::RESET_USED | Flags::FAULT_RESET_USED;
+        if request.verb == Verb::Start {
+            self.failed_on = None;
+        }
         match request.verb {
             Verb::Start | Verb::Move => {
                 (self.flags, self.moved_to) = (self.flags - cleared - Flags::PINNED, request.node)
@@ -139,7 +144,7 @@ pub struct Directives {
 }
 
 const UNUSED: (ServiceId, Directive) = (ServiceId::NONE, Directive::NONE);
-const ENTRY_BYTES: usize = 4;
+const ENTRY_BYTES: usize = 5;
 
 /// A frame carries the same bytes as a slot.
 impl Serialize for Directives {
@@ -203,7 +208,7 @@ impl Directives {
         }
         for (bytes, (service, directive)) in bytes[15..].as_chunks_mut().0.iter_mut().zip(&self.entries) {
             let [low, high] = service.0.to_le_bytes();
-            *bytes = [low, high, directive.flags.bits(), byte(directive.moved_to)];
+            *bytes = [low, high, directive.flags.bits(), byte(directive.moved_to), byte(directive.failed_on)];
         }
         bytes
     }
@@ -222,9 +227,10 @@ impl Directives {
             Amendment { serial, by, request }
         });
         let mut directives = Directives { drained: NodeSet(u64::from_le_bytes(*drained)), last, ..Directives::NONE };
-        for (entry, &[low, high, flags, moved_to]) in directives.entries.iter_mut().zip(rest.as_chunks().0) {
+        for (entry, &[low, high, flags, moved_to, failed_on]) in directives.entries.iter_mut().zip(rest.as_chunks().0) {
             let flags = Flags::from_bits_truncate(flags);
-            *entry = (id(low, high), Directive { flags, moved_to: NodeId::new(moved_to) });
+            let [moved_to, failed_on] = [moved_to, failed_on].map(NodeId::new);
+            *entry = (id(low, high), Directive { flags, moved_to, failed_on });
         }
         // Values out of range were dropped above, so they show as a difference.
         (directives.encode() == *bytes).then_some(directives)

@@ -222,6 +222,8 @@ pub enum Fault {
     NoJournal,
     /// The node cannot read its own root disk. This is the fault of no particular resource.
     RootDisk,
+    /// Only for a warning: a start has failed, of no known resource, before the node's agent was restarted.
+    Forgotten,
 }
 
 impl Fault {
@@ -403,6 +405,11 @@ impl ServiceReport {
     pub fn is_partly_up(&self) -> bool {
         let has_failed = matches!(self.obstacle, Some(Obstacle::Failed(it)) if it.operation == Operation::Start);
         has_failed && self.give_ups > 0 && self.state == State::Starting
+    }
+
+    /// Has the last start on this standby failed?
+    pub fn has_failed_start(&self) -> bool {
+        self.warning.is_some_and(|warning| warning.operation == Operation::Start)
     }
 
     /// The data disk that the service lacks there.

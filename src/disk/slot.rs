@@ -38,7 +38,7 @@ struct SlotBytes {
     disk: U128,
     view: ViewBytes,
     base: ViewBytes,
-    reserved: [u8; 876],
+    reserved: [u8; 812],
     /// Written by `record::sign`, checked by `record::verify`.
     tag: [u8; TAG_BYTES],
     crc: U32,
@@ -47,7 +47,7 @@ struct SlotBytes {
 const _: () = assert!(size_of::<SlotBytes>() == RECORD_BYTES);
 const _: () = assert!(core::mem::offset_of!(SlotBytes, sequence) == 40);
 const _: () = assert!(core::mem::offset_of!(SlotBytes, view) == 92);
-const _: () = assert!(core::mem::offset_of!(SlotBytes, base) == 614);
+const _: () = assert!(core::mem::offset_of!(SlotBytes, base) == 646);
 const _: () = assert!(core::mem::offset_of!(SlotBytes, crc) == CRC_OFFSET);
 
 /// The owner that a slot is expected to have.

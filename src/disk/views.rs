@@ -38,7 +38,7 @@ impl TermBytes {
     }
 }
 
-/// A view: 522 bytes.
+/// A view: 554 bytes.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(super) struct ViewBytes {
@@ -62,7 +62,7 @@ pub(super) struct ViewBytes {
     directives: [u8; Directives::BYTES],
 }
 
-const _: () = assert!(size_of::<ViewBytes>() == 522);
+const _: () = assert!(size_of::<ViewBytes>() == 554);
 
 impl ViewBytes {
     pub(super) fn put(&mut self, view: &View) {

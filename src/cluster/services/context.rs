@@ -19,6 +19,8 @@ pub struct Context<'a> {
     pub view: &'a View,
     /// The services of the view's configuration.
     pub specs: &'a [ServiceSpec],
+    /// The nodes of that configuration.
+    pub nodes: NodeSet,
     /// Timing of the protocol.
     pub timing: Timing,
     /// The view is active.

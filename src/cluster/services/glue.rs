@@ -55,6 +55,7 @@ fn context<'a>(cx: &'a Cx, state: &'a State, services: &Services) -> Option<Cont
         me: cx.me(),
         view,
         specs: &cx.settings.services,
+        nodes: cx.settings.nodes,
         timing: cx.settings.timing,
         active: state.member.is_active(),
         quorate: quorum::is_quorate(cx, state),

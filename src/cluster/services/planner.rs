@@ -69,6 +69,9 @@ impl Planner {
         for (service, spec) in cx.specs.iter().enumerate() {
             let mut directive = overview.directive(service);
             self.expire(&mut directive, service, &overview, cx);
+            if !self.delays_a_failover() {
+                directive.failed_on = failed_standby(service, &overview).filter(|node| cx.nodes.contains(*node));
+            }
             let waits_for_boots = awaits_boots && !booting(service, &overview).is_empty();
             // A start now would anticipate the operator's request, which may be to stop the service.
             let waits = waits_for_boots || request.is_some_and(|(_, request)| request.service == spec.id);
@@ -100,6 +103,11 @@ impl Planner {
         let waits_for_reset = reset.is_some() && request.is_none();
         self.amended = (may_amend && !waits_for_reset && directives != cx.view.directives).then_some(directives);
         (orders != before.orders).then_some(Plan { number: before.number + 1, orders })
+    }
+
+    /// Is a delay running that a new view would begin anew?
+    fn delays_a_failover(&self) -> bool {
+        self.trouble_since_ms.iter().chain(&self.stranded_since_ms).any(Option::is_some)
     }
 
     /// True until `BOOT_WAIT_MS` after the first member's system was up.
@@ -178,6 +186,20 @@ impl Planner {
         };
         has_lasted(&mut self.trouble_since_ms[service], troubled && could_move(), delay_ms, cx)
     }
+}
+
+/// Rule S12: the standby whose failed start the view has to remember. One is enough to keep the health from `ok`.
+fn failed_standby(service: usize, overview: &Overview<'_>) -> Option<NodeId> {
+    let is_unrepaired = |node: &NodeId| {
+        overview.specs[service].rank(*node).is_some() && overview.report(service, *node).state != State::Running
+    };
+    let recorded = overview.directive(service).failed_on.filter(is_unrepaired);
+    // A definition that has run nowhere is more likely to blame than the node.
+    if recorded.is_some_and(|node| overview.view.members.contains(node)) || !overview.has_run(service) {
+        return recorded;
+    }
+    let has_failed = |node: &NodeId| overview.report(service, *node).has_failed_start();
+    overview.view.members.iter().filter(is_unrepaired).find(has_failed).or(recorded)
 }
 
 /// Tracks in `since_ms` since when a condition has held without a break. True once that is `length_ms`.

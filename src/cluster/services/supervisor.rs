@@ -152,7 +152,10 @@ impl Supervisor {
     /// resource of it under an outdated definition, whatever the name.
     pub fn report(&self, spec: &ServiceSpec, system: System, cx: &Context<'_>) -> ServiceReport {
         match self.instances.iter().find(|instance| instance.spec.id == spec.id && instance.gained.is_empty()) {
-            Some(it) if it.spec.is_unchanged(spec) => it.report(obstacle(it, system, cx), cx.now_ms),
+            Some(it) if it.spec.is_unchanged(spec) => {
+                let report = it.report(obstacle(it, system, cx), cx.now_ms);
+                ServiceReport { warning: report.warning.or(recorded_failure(it, cx)), ..report }
+            }
             // The outdated definition is stuck or frozen, and an operator has to see that.
             Some(old) if matches!(old.state(), State::Stuck | State::Running) => {
                 ServiceReport { record: Record::Untried, ..old.report(Some(Obstacle::OldConfig), cx.now_ms) }
@@ -172,6 +175,13 @@ impl Supervisor {
         let goes_on = |old: &Instance| old.busy_resource().is_some() || !is_frozen(old.spec.id, cx);
         self.outdated(cx).any(|old| is_awaited(old) && old.state() != State::Stuck && goes_on(old))
     }
+}
+
+/// Rule S12: the failed start of this standby that the view remembers.
+fn recorded_failure(instance: &Instance, cx: &Context<'_>) -> Option<Failure> {
+    let is_recorded = cx.view.directives.of(instance.spec.id).failed_on == Some(cx.me);
+    let failure = Failure { resource: 0, operation: Operation::Start, fault: Fault::Forgotten };
+    (is_recorded && instance.state() == State::Stopped).then_some(failure)
 }
 
 /// May the outdated service have a resource that the other one has gained?

@@ -117,6 +117,9 @@ impl Display for WithNames<'_, (ServiceId, Failure)> {
 /// Which resource of the service has trouble that is no failure so far, and what trouble.
 pub fn warning(snapshot: &Snapshot<'_>, id: ServiceId, warning: Failure) -> impl Display {
     from_fn(move |f| {
+        if warning.fault == Fault::Forgotten {
+            return f.write_str("its last start there has failed");
+        }
         resource_name(snapshot, id, warning.resource).fmt(f)?;
         match (warning.operation, warning.fault) {
             (Operation::Start, fault) => write!(f, " failed its last start there ({})", Plain(fault)),
@@ -143,6 +146,7 @@ impl Display for Plain<Fault> {
             Fault::TooSmall => "the device is too small",
             Fault::NoJournal => "no journal",
             Fault::RootDisk => "its root disk fails",
+            Fault::Forgotten => "before a restart of the agent",
             Fault::WriteHangs => "a test write hangs",
             Fault::Errno(errno) | Fault::WriteFailed(errno) => return Plain(Errno(errno.into())).fmt(f),
             Fault::NotRunning | Fault::Inactive => "not active",
@@ -187,6 +191,7 @@ pub fn remedy(snapshot: &Snapshot<'_>, id: ServiceId, failure: Failure) -> &'sta
         (Fault::TooSmall, _) => "if the disk has grown, rescan it there",
         (Fault::NoJournal, _) => "it needs an fsck after each crash, until you add one with tune2fs -j",
         (Fault::RootDisk, _) => "see its console, repair the disk, and reset the machine",
+        (Fault::Forgotten, _) => "`journalctl -u quorate` there has the details",
         (Fault::WriteHangs, _) => "unless a backup has frozen it, check its disk",
         (Fault::WriteFailed(_), _) => "check its free space, that of a thin pool, and `dmesg` there",
         (Fault::NotMounted, _) => "mount it there",

@@ -242,6 +242,7 @@ impl World {
         let Some((view, active)) = self.machines[node].view else { return };
         let (specs, path) = (self.specs(&view), self.machines[node].path);
         let cx = Context {
+            nodes: NodeSet(u64::MAX),
             now_ms: 1,
             me: id(node),
             view: &view,

@@ -368,7 +368,7 @@ pub(super) fn truth_failure_outlives_its_node() {
     assert!(!is_told(&mut world));
 }
 
-/// TRUTH: a standby on which the start has failed stays in the health, until a start there succeeds.
+/// TRUTH: a standby on which the start has failed stays in the health, also after reboots, until a start there succeeds.
 pub(super) fn truth_failed_start_does_not_expire() {
     let mut world = shipped(2, true, &[ServiceSpec { restart_window_ms: 10_000, ..web(&[2, 1]) }]);
     let is_told = |world: &mut World| world.troubles_after(node(2), 10 * S).contains(Trouble::Standby);
@@ -378,6 +378,13 @@ pub(super) fn truth_failed_start_does_not_expire() {
     assert!(is_told(&mut world));
     command(&mut world, Verb::Restart, 0);
     assert!(is_told(&mut world));
+    for ids in [&[1][..], &[1, 2]] {
+        set(ids).iter().for_each(|node| world.power_off(node));
+        wait(&mut world, 40 * S);
+        set(ids).iter().for_each(|node| world.power_on(node, 0));
+        wait(&mut world, 90 * S);
+        assert!(is_told(&mut world), "after a boot of {ids:?}");
+    }
     let mut forgotten = world.clone();
     command(&mut forgotten, Verb::Start, 0);
     assert!(!is_told(&mut forgotten));

@@ -61,6 +61,7 @@ fn play(specs: &[ServiceSpec], script: &str) {
             _ => panic!("unknown event: {line}"),
         }
         let cx = Context {
+            nodes: quorate::base::NodeSet(u64::MAX),
             now_ms: 0,
             me: node(1),
             view: &view,
