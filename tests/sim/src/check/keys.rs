@@ -100,8 +100,8 @@ impl Checker {
                 SlotRead::Empty => *before = None,
                 SlotRead::Unreadable => {}
                 SlotRead::Valid(slot) => {
-                    let changed = before.is_some_and(|(_, sequence)| sequence != slot.sequence);
-                    // After a stale read, the newest version comes again. That is no sign of its owner's life.
+                    // Neither a stale read nor the return of the newest version is a sign of its owner's life.
+                    let changed = before.is_some_and(|before| before < (slot.incarnation, slot.sequence));
                     *before = Some((slot.incarnation, slot.sequence)).max(*before);
                     if changed && slot.flags.contains(NodeFlags::QUORATE) {
                         entry.quorate_shown = Some(now);
