@@ -226,9 +226,6 @@ impl Services {
 #[derive(Debug, Clone, Deserialize)]
 pub struct Service {
     pub name: String,
-    /// A word of `Condition::as_str`.
-    #[serde(default)]
-    pub state: String,
     pub owner: Option<String>,
     /// The node that would take it over.
     #[serde(default)]
@@ -242,9 +239,6 @@ pub struct Service {
     pub strays: Vec<u8>,
     #[serde(default)]
     pub tainted: Vec<u8>,
-    /// The members on which it has failed recently.
-    #[serde(default)]
-    pub failed_on: Vec<u8>,
     /// The standbys that warn that a start may fail.
     #[serde(default)]
     pub warned: Vec<u8>,

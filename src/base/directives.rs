@@ -35,6 +35,8 @@ pub enum Verb {
     Pin,
     /// Believe that the script of an outdated definition has stopped (rule S8). No view records this.
     Forget,
+    /// By the named node only: its drain ends, because the service has found no other node (rule S3).
+    DrainFailed,
 }
 
 impl Verb {
@@ -44,9 +46,24 @@ impl Verb {
     }
 
     /// All verbs, in the order of their numbers.
-    pub const ALL: [Verb; 13] = {
+    pub const ALL: [Verb; 14] = {
         use Verb::*;
-        [Start, Stop, Restart, Move, Freeze, Thaw, Drain, Undrain, Reset, Conflict, ResetAfterFault, Pin, Forget]
+        [
+            Start,
+            Stop,
+            Restart,
+            Move,
+            Freeze,
+            Thaw,
+            Drain,
+            Undrain,
+            Reset,
+            Conflict,
+            ResetAfterFault,
+            Pin,
+            Forget,
+            DrainFailed,
+        ]
     };
 }
 
@@ -127,7 +144,7 @@ impl Directive {
             Verb::ResetAfterFault => self.flags |= Flags::FAULT_RESET_USED,
             Verb::Conflict => self.flags |= Flags::STOPPED | Flags::CONFLICT,
             Verb::Pin => (self.flags, self.moved_to) = (self.flags | Flags::PINNED, request.node),
-            Verb::Drain | Verb::Undrain | Verb::Forget => {}
+            Verb::Drain | Verb::Undrain | Verb::DrainFailed | Verb::Forget => {}
         }
     }
 }
@@ -188,7 +205,9 @@ impl Directives {
     pub fn amend(&mut self, by: NodeId, request: ServiceRequest) {
         self.last = Some(Amendment { serial: self.last.map_or(0, |last| last.serial.wrapping_add(1)), by, request });
         match (request.verb, request.node) {
-            (Verb::Drain | Verb::Undrain, Some(node)) => self.drained.set(node, request.verb == Verb::Drain),
+            (Verb::Drain | Verb::Undrain | Verb::DrainFailed, Some(node)) => {
+                self.drained.set(node, request.verb == Verb::Drain)
+            }
             _ => {
                 let mut directive = self.of(request.service);
                 directive.amend(request);

@@ -119,7 +119,10 @@ fn service_alarm(event: ServiceEvent) -> Option<(Kind, Option<NodeId>)> {
         | ServiceEvent::Found(_, node, _) => Some(node),
         ServiceEvent::Failed(_, node, failure) if needs_repair(failure) => Some(node),
         ServiceEvent::Amended(Amendment { request, .. })
-            if matches!(request.verb, Verb::Reset | Verb::Conflict | Verb::ResetAfterFault | Verb::Pin) =>
+            if matches!(
+                request.verb,
+                Verb::Reset | Verb::Conflict | Verb::ResetAfterFault | Verb::Pin | Verb::DrainFailed
+            ) =>
         {
             request.node
         }

@@ -53,6 +53,7 @@ pub const fn verb_name(verb: Verb) -> &'static str {
         Verb::ResetAfterFault => "reset-after-fault",
         Verb::Pin => "pin",
         Verb::Forget => "forget",
+        Verb::DrainFailed => "drain-failed",
     }
 }
 

@@ -4,12 +4,10 @@ use argh::{ArgsInfo, FromArgs};
 
 use super::membership::{show_consequences, submit};
 use super::show::ServicesCommand;
-use crate::api::report::{Service, Services};
 use crate::api::{Client, Exit, Failure, Reply};
 use crate::base::directives::Verb;
 use crate::cli::config::working_directory;
-use crate::cli::term::{Wait, confirm, finish, print_error, print_text};
-use crate::cluster::status::service::Condition;
+use crate::cli::term::{Wait, confirm, finish, print_text};
 use crate::ui::query::SocketQuery;
 use crate::ui::request::{Request, ServiceCommand};
 use crate::ui::usage::{self, Misuse};
@@ -181,35 +179,11 @@ fn run(tool: &str, args: &[&str], agent: Client<'_>, options: Options) -> Result
         show_consequences(agent, Request::Service(command))?;
         confirm()?;
     }
-    let text = match command.verb {
-        Verb::Drain => drain(tool, command, agent, options.timeout_s)?,
-        _ => carry_out(tool, command, agent, options.timeout_s)?,
-    };
-    print_text(text.trim_end());
+    if command.verb == Verb::Drain {
+        working_directory::check()?;
+    }
+    print_text(carry_out(tool, command, agent, options.timeout_s)?.trim_end());
     Ok(Exit::Ok)
-}
-
-/// Carries out a drain, and takes it back if it fails and has cost a service. The service then returns to its node, as
-/// after a move that has failed.
-fn drain(tool: &str, command: ServiceCommand, agent: Client<'_>, timeout_s: u64) -> Result<String, Failure> {
-    working_directory::check()?;
-    let before: Services = agent.report()?;
-    let why = match carry_out(tool, command, agent, timeout_s) {
-        Err((Exit::No, why)) => why,
-        result => return result,
-    };
-    let is = |service: &Service, condition: Condition| service.state == condition.as_str();
-    // The stop of a stuck service is repeated with more force, and may still let it move.
-    let is_lost = |service: &Service| {
-        let is_down = !is(service, Condition::Running) && !is(service, Condition::Stuck);
-        let has_run = before.named(&service.name).is_some_and(|it| is(it, Condition::Running));
-        has_run && is_down && !service.failed_on.is_empty()
-    };
-    let after = agent.report::<Services>().unwrap_or_default();
-    let Some(lost) = after.services.into_iter().find(is_lost).map(|it| it.name) else { return Err((Exit::No, why)) };
-    print_error(format_args!("{tool}: {why}\nRunning `node undrain` now, because service {lost} is down."));
-    let undrain = ServiceCommand { verb: Verb::Undrain, ..command };
-    Err((Exit::No, format!("The drain was taken back. {}", carry_out(tool, undrain, agent, timeout_s)?.trim_end())))
 }
 
 /// Sends the command, waits until it is done, and returns the result as a sentence.

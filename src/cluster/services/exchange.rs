@@ -1,6 +1,7 @@
 //! Connects the planner with the supervisors: the exchange of reports, plans and requests under the current view.
 
 use super::context::{Context, Effects};
+use super::displaced::Displaced;
 use super::instance::{Instance, Supervised};
 use super::overview::{DepartedFailures, Overview, Reports};
 use super::planner::Planner;
@@ -170,6 +171,11 @@ impl Services {
             {
                 effects.log(ServiceEvent::Warned(spec.id, from, warning));
             }
+            if new.give_ups > old.give_ups
+                && let Some(displaced) = self.supervisor.instance(spec.id).and_then(|it| it.displaced.as_mut())
+            {
+                displaced.failed.set(from, true);
+            }
             if new.tainted && !old.tainted {
                 effects.log(ServiceEvent::Tainted(spec.id, from));
             }
@@ -225,6 +231,9 @@ impl Services {
         for node in old.members.iter().filter(|node| !cx.view.has_member(*node, old.incarnations.of(*node))) {
             self.drop_report(node, cx);
         }
+        for drained in cx.view.directives.drained.without(old.directives.drained).iter() {
+            self.begin_drain(drained, cx);
+        }
         match cx.view.directives.last {
             Some(last) if old.directives.last != Some(last) => self.take_amendment(last, cx, effects),
             _ => Ok(()),
@@ -271,10 +280,24 @@ impl Services {
             }
             Verb::Pin if request.node == Some(cx.me) => instance.call_off_stop(cx, effects),
             Verb::Conflict => instance.stop(None, cx, effects),
-            Verb::Reset | Verb::ResetAfterFault | Verb::Pin => {}
+            Verb::Reset | Verb::ResetAfterFault | Verb::Pin | Verb::DrainFailed => {}
             _ => instance.requested(request, cx, effects),
         }
         Ok(())
+    }
+
+    /// Rule S3. A command that repeats a drain begins none, since its node may be under maintenance by now.
+    fn begin_drain(&mut self, drained: NodeId, cx: &Context<'_>) {
+        let overview = under(cx, &self.reports, self.plan);
+        for instance in &mut self.supervisor.instances {
+            let service = overview.index(instance.spec.id);
+            if drained == cx.me {
+                instance.displaced = service.and_then(|service| Displaced::new(service, cx.me, &overview));
+            } else if service.is_some_and(|service| overview.owners(service).contains(drained)) {
+                // The operator may have repaired this node after an earlier drain.
+                instance.offer_another_try();
+            }
+        }
     }
 
     fn poll_request(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) {
@@ -287,22 +310,31 @@ impl Services {
         }
     }
 
-    /// Takes from the members' reports what needs no agreement: that a service has run, and an operator's `forget`.
+    /// Takes from the members' reports what needs no agreement: that a service has run, how a drain goes, and an
+    /// operator's `forget`.
     fn learn_from_reports(&mut self, cx: &Context<'_>) {
         let overview = under(cx, &self.reports, self.plan);
         self.request.take_if(|(own, _)| own.verb == Verb::Forget && overview.outdated(own.service).is_empty());
         for instance in &mut self.supervisor.instances {
-            match cx.specs.iter().position(|spec| spec.is_unchanged(&instance.spec)) {
+            let service = cx.specs.iter().position(|spec| spec.is_unchanged(&instance.spec));
+            instance.displaced = instance.displaced.and_then(|it| it.follow(service?, cx.me, &overview));
+            match service {
                 Some(service) => instance.note_current(|| overview.has_run(service)),
                 None => instance.note_outdated(overview.is_requested(Verb::Forget, instance.spec.id)),
             }
         }
     }
 
+    /// The request that takes the drain of this node back.
+    fn failed_drain(&self, cx: &Context<'_>) -> Option<ServiceRequest> {
+        let lost = self.supervisor.instances.iter().find(|it| it.displaced.is_some_and(|it| it.is_lost))?;
+        Some(ServiceRequest { verb: Verb::DrainFailed, service: lost.spec.id, node: Some(cx.me), force: false })
+    }
+
     fn update_report(&mut self, cx: &Context<'_>) {
         let report_on =
             |index| cx.specs.get(index).map(|spec| self.supervisor.report(spec, self.system, cx)).unwrap_or_default();
-        let (services, request) = (core::array::from_fn(report_on), self.pending());
+        let (services, request) = (core::array::from_fn(report_on), self.pending().or_else(|| self.failed_drain(cx)));
         let outdated = self.supervisor.outdated(cx).map(|instance| (instance.spec.id, instance.state()));
         let outdated = outdated.max_by_key(|(_, state)| *state == State::Stuck);
         let stored = &mut self.reports[cx.me.index()];

@@ -21,6 +21,7 @@
 //! owner has stopped it, the plan after that names the target.
 
 mod context;
+mod displaced;
 mod exchange;
 pub(super) mod glue;
 mod instance;

@@ -362,7 +362,9 @@ impl Overview<'_> {
     /// The reason why it is refused.
     pub fn check(&self, mut request: ServiceRequest) -> Result<ServiceRequest, ServiceRefused> {
         let service = match request.verb {
-            Verb::Reset | Verb::Conflict | Verb::ResetAfterFault | Verb::Pin => return Err(ServiceRefused::Unknown),
+            Verb::Reset | Verb::Conflict | Verb::ResetAfterFault | Verb::Pin | Verb::DrainFailed => {
+                return Err(ServiceRefused::Unknown);
+            }
             Verb::Forget => {
                 let is_stuck = self.all_outdated().any(|(_, old)| old == (request.service, State::Stuck));
                 return is_stuck.then_some(request).ok_or(ServiceRefused::NotOutdated);

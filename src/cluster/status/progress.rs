@@ -126,6 +126,9 @@ pub fn of_drain(drain: bool, node: NodeId, service: &ServiceStatus<'_>) -> Progr
         let stays = state == State::Found || is_frozen || stays_stuck(service) || service.tainted().contains(node);
         return if stays { Failed } else { Waiting };
     }
+    if drain && service.report(node).is_displaced {
+        return if stays_stuck(service) { Failed } else { Waiting };
+    }
     let is_starting = is_in_progress(service, Condition::Starting) && !is_frozen;
     if is_starting || of_start(service, None) == Waiting { Waiting } else { Done }
 }

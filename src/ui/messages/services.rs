@@ -191,7 +191,7 @@ pub fn remedy(snapshot: &Snapshot<'_>, id: ServiceId, failure: Failure) -> &'sta
         (Fault::TooSmall, _) => "if the disk has grown, rescan it there",
         (Fault::NoJournal, _) => "it needs an fsck after each crash, until you add one with tune2fs -j",
         (Fault::RootDisk, _) => "see its console, repair the disk, and reset the machine",
-        (Fault::Forgotten, _) => "`journalctl -u quorate` there has the details",
+        (Fault::Forgotten, _) => "`journalctl -t quorate` there has the cause",
         (Fault::WriteHangs, _) => "unless a backup has frozen it, check its disk",
         (Fault::WriteFailed(_), _) => "check its free space, that of a thin pool, and `dmesg` there",
         (Fault::NotMounted, _) => "mount it there",
@@ -341,6 +341,12 @@ impl Display for WithNames<'_, ServiceEvent> {
                     "ALARM: service {} stays on {}, which could not stop it, and is started there again.",
                     name(request.service),
                     on(request.node.unwrap_or(by))
+                ),
+                Verb::DrainFailed => write!(
+                    f,
+                    "ALARM: the drain of {} is taken back, because no other node could run service {}.",
+                    on(by),
+                    name(request.service)
                 ),
                 Verb::Conflict => write!(
                     f,

@@ -123,7 +123,6 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                 json.list("holders", |list| ids(row.holders(), list))?;
                 json.list("strays", |list| ids(row.strays(), list))?;
                 json.list("tainted", |list| ids(row.tainted(), list))?;
-                json.list("failed_on", |list| ids(row.failed_on(), list))?;
                 json.maybe_text("next", row.next().map(name))?;
                 json.flag("enabled", row.is_enabled())?;
                 json.flag("frozen", row.has(Flags::FROZEN))?;

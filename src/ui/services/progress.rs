@@ -8,7 +8,7 @@ use super::requests::resolve;
 use super::row::{Condition, Row, rows};
 use crate::api;
 use crate::base::NodeId;
-use crate::base::directives::{Flags, ServiceRequest, Verb};
+use crate::base::directives::{Amendment, Flags, ServiceRequest, Verb};
 use crate::base::service::{Order, State};
 use crate::cluster::services::ServiceRefused::{NoDisk, Silent};
 use crate::cluster::status::progress::Progress::{Done, Failed, Waiting};
@@ -169,6 +169,11 @@ fn carried_out(command: &ServiceCommand, asked: ServiceRequest, snapshot: &Snaps
 /// Answers for a drain, or for the end of one.
 fn of_node(drain: bool, node: NodeId, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
     let name = snapshot.name(node);
+    if drain && let Some(row) = lost_by_drain(node, snapshot) {
+        let progress = if rows(snapshot).any(|row| of_drain(false, node, &row) == Waiting) { Waiting } else { Failed };
+        writeln!(out, "The drain was taken back, because no other node could run service {}.", row.name())?;
+        return describe(progress, &row, None, out);
+    }
     if snapshot.drained().contains(node) != drain {
         return outcome(
             Failed.into(),
@@ -180,7 +185,7 @@ fn of_node(drain: bool, node: NodeId, snapshot: &Snapshot<'_>, out: &mut dyn Wri
         if let Some(row) = rows(snapshot).find(|row| of_drain(drain, node, row) == progress) {
             describe(progress, &row, None, out)?;
             if progress == Failed {
-                writeln!(out, "{name} stays drained until `node undrain {name}`.")?;
+                stays_drained(node, snapshot, out)?;
             }
             return Ok(progress.into());
         }
@@ -189,7 +194,7 @@ fn of_node(drain: bool, node: NodeId, snapshot: &Snapshot<'_>, out: &mut dyn Wri
         |row: &Row<'_>| row.is_enabled() && row.condition() != Condition::Running && !row.failed_on().is_empty();
     if let Some(row) = rows(snapshot).find(|row| drain && has_failed(row)) {
         describe(Failed, &row, None, out)?;
-        writeln!(out, "{name} stays drained until `node undrain {name}`.")?;
+        stays_drained(node, snapshot, out)?;
         return Ok(Failed.into());
     }
     writeln!(out, "{name} {}.", if drain { "is drained, and runs no service" } else { "may run services again" })?;
@@ -201,6 +206,25 @@ fn of_node(drain: bool, node: NodeId, snapshot: &Snapshot<'_>, out: &mut dyn Wri
         _ => writeln!(out, "Service {} is NOT running; see `service list`.", row.name()),
     })?;
     Ok(Done.into())
+}
+
+fn stays_drained(node: NodeId, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> core::fmt::Result {
+    let name = snapshot.name(node);
+    let may_end = rows(snapshot).any(|row| row.report(node).is_displaced);
+    let unless = if may_end { ", unless a service that leaves it fails on all other nodes" } else { "" };
+    writeln!(out, "{name} stays drained until `node undrain {name}`{unless}.")
+}
+
+/// The service for which the last drain of this node was taken back.
+fn lost_by_drain<'a>(node: NodeId, snapshot: &'a Snapshot<'a>) -> Option<Row<'a>> {
+    let last = snapshot.traces.iter().rev().find_map(|entry| match entry.what {
+        AgentEvent::Core(Trace::Service(ServiceEvent::Amended(Amendment { request, .. }))) => {
+            let is_of_drain = matches!(request.verb, Verb::Drain | Verb::Undrain | Verb::DrainFailed);
+            (is_of_drain && request.node == Some(node)).then_some(request)
+        }
+        _ => None,
+    })?;
+    rows(snapshot).find(|row| row.service.id() == last.service)
 }
 
 /// Answers with the service's condition, and after a failure with the reasons. `target` is the node that was asked for.

@@ -113,6 +113,7 @@ fn service_report(input: &mut Input<'_>) -> ServiceReport {
         on_stuck: input.pick(&[OnStuck::ResetOnce, OnStuck::Ask, OnStuck::Reset]),
         tainted: input.peek() & 0x80 != 0,
         was_here: input.flag(),
+        is_displaced: input.peek() & 0x10 != 0,
         was_well: input.flag(),
         overdue: input.flag().then(|| input.u8()),
         awaits_check: input.peek() & 0x20 != 0,

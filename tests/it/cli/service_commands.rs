@@ -133,7 +133,7 @@ fn a_drain_that_costs_a_service_is_taken_back() {
     operator.types("wait --service web", 0, "is running").types("service move web my-vm1 -y", 0, "is running");
     operator.sets("my-vm2.no-start", true);
     operator.sets("my-vm3.no-start", true);
-    operator.types("node drain -y", 1, "The drain was taken back.").finds_it_on(&[1]);
+    operator.types("node drain -y", 1, "The drain was taken back").finds_it_on(&[1]);
     operator.types("service stop web -y", 0, "").types("check", 0, "service web is to stay stopped");
 }
 

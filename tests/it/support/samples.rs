@@ -57,7 +57,8 @@ pub fn service_request() -> ServiceRequest {
 /// Directives with every field set.
 pub fn directives() -> Directives {
     let mut directives = Directives::NONE;
-    directives.set(ServiceId::of("db"), Directive { flags: Flags::all(), moved_to: Some(node(4)), failed_on: Some(node(3)) });
+    directives
+        .set(ServiceId::of("db"), Directive { flags: Flags::all(), moved_to: Some(node(4)), failed_on: Some(node(3)) });
     directives.amend(node(1), ServiceRequest { verb: Verb::Drain, node: Some(node(5)), ..service_request() });
     directives.amend(node(3), service_request());
     directives

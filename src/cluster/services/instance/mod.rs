@@ -11,6 +11,7 @@ mod operations;
 mod warnings;
 
 use super::context::{Context, Effects};
+use super::displaced::Displaced;
 use super::probes::Probes;
 use super::spec::{Role, ServiceSpec};
 use crate::base::ResourceSet;
@@ -101,6 +102,11 @@ impl History {
         self.pause = self.pause.map(|(failure, before_ms)| (failure, before_ms.min(end_ms)));
     }
 
+    /// An old failure bars no fail-over to this node. One give-up stays, to bar a fail-back.
+    fn let_failure_age(&mut self) {
+        *self = History { last: None, give_ups: self.give_ups.min(1), doublings: 0, ..*self };
+    }
+
     fn end_pause_if_due(&mut self, now_ms: u64) {
         if self.pause.take_if(|(_, end_ms)| now_ms >= *end_ms).is_some() {
             self.doublings = DOUBLINGS_MAX.min(self.doublings + 1);
@@ -129,6 +135,8 @@ pub(super) struct Instance {
     pub stopped_here: bool,
     /// See `ServiceReport::was_here`.
     pub was_here: bool,
+    /// See `ServiceReport::is_displaced`.
+    pub displaced: Option<Displaced>,
     /// The resources that it has gained by a new configuration, for as long as an outdated service may hold them.
     pub gained: ResourceSet,
     /// The resources that have passed no check on any member under this definition.
@@ -170,6 +178,7 @@ impl Instance {
             spec: spec.clone(),
             stopped_here: false,
             was_here: false,
+            displaced: None,
             fault_ms: None,
             gained: spec.all(),
             untried: spec.all(),
@@ -258,6 +267,7 @@ impl Instance {
             tainted: self.is_tainted(),
             was_here: self.was_here,
             was_well: self.stopping.was_well,
+            is_displaced: self.displaced.is_some(),
             overdue: self.in_flight.filter(|it| it.overdue_ms.is_none()).map(|in_flight| in_flight.resource),
             error_mark: self.error_marks.first().map(|index| index as u8),
             warning: self.warnings.first().or(failed_start),
@@ -397,6 +407,14 @@ impl Instance {
         }
     }
 
+    /// Lets a standby take the service at once, as if its last failure were old.
+    pub fn offer_another_try(&mut self) {
+        if self.state == State::Stopped {
+            self.history.pause = None;
+            self.history.let_failure_age();
+        }
+    }
+
     /// Rule V3: an operator has caused the next stop, and decides whether it may reset the node.
     pub fn leave_to_operator(&mut self, force: bool) {
         if self.is_owned() || (force && self.state == State::Stuck) {
@@ -436,8 +454,7 @@ impl Instance {
             self.history.end_pause_if_due(cx.now_ms);
         }
         if (duty, self.state) == (Duty::StandBy, State::Stopped) && self.has_lasted_a_window(cx) {
-            // An old failure bars no fail-over to this node. One give-up stays, to bar a fail-back.
-            self.history = History { last: None, give_ups: self.history.give_ups.min(1), doublings: 0, ..self.history };
+            self.history.let_failure_age();
         }
         let report = self.report(node_obstacle, cx.now_ms);
         let (is_fit, is_certain) = (report.obstacle.is_none(), report.is_certain());

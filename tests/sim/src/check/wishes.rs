@@ -42,6 +42,7 @@ impl Checker {
     pub(crate) fn wishes(&self, view: ViewId, service: ServiceId, node: NodeId) -> Wishes {
         let requests = self.history_of(view, service).filter_map(|(id, _)| Some(self.views[&id].amendment?.request));
         let relevant = requests.filter(|request| match request.service {
+            _ if request.verb == Verb::DrainFailed => request.node == Some(node),
             ServiceId::NONE => request.node == Some(node),
             named => named == service,
         });
@@ -53,7 +54,7 @@ impl Checker {
         Wishes {
             stopped: since(&starts, Verb::Stop) + since(&starts, Verb::Conflict) > 0,
             frozen: since(&[Verb::Thaw], Verb::Freeze) > 0,
-            drained: since(&[Verb::Undrain], Verb::Drain) > 0,
+            drained: since(&[Verb::Undrain, Verb::DrainFailed], Verb::Drain) > 0,
             resets: since(&starts, Verb::Reset),
         }
     }

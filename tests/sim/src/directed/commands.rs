@@ -368,7 +368,8 @@ pub(super) fn truth_failure_outlives_its_node() {
     assert!(!is_told(&mut world));
 }
 
-/// TRUTH: a standby on which the start has failed stays in the health, also after reboots, until a start there succeeds.
+/// TRUTH: a standby on which the start has failed stays in the health until a start there succeeds. No reboot
+/// ends that.
 pub(super) fn truth_failed_start_does_not_expire() {
     let mut world = shipped(2, true, &[ServiceSpec { restart_window_ms: 10_000, ..web(&[2, 1]) }]);
     let is_told = |world: &mut World| world.troubles_after(node(2), 10 * S).contains(Trouble::Standby);
@@ -393,6 +394,58 @@ pub(super) fn truth_failed_start_does_not_expire() {
         arrives(&mut world, id);
     }
     assert!(!is_told(&mut world));
+}
+
+/// S3: a drain is taken back when the other nodes fail at the service, whichever way. One that has ended stands.
+pub(super) fn s3_drain_that_costs_a_service_is_taken_back() {
+    let is_drained = |world: &World| led_by(world, node(1)).unwrap().directives.drained.contains(node(2));
+    for defect in [Defect::Fails(Start), Defect::Hangs(Start), Defect::Crashes] {
+        let mut world = running(&[web(&[2, 3, 1])]);
+        let mut later = world.clone();
+        world.add_defect(defect, set(&[1, 3]), DAEMON, FOREVER);
+        let mut lengths = Vec::new();
+        for _ in 0..2 {
+            let begun = world.now();
+            command(&mut world, Verb::Drain, 2);
+            assert!(world.run_until(200 * S, |world| !is_drained(world)), "{defect:?}");
+            lengths.push(world.now() - begun);
+            wait(&mut world, 60 * S);
+            arrives(&mut world, 2);
+        }
+        assert!(lengths[1] <= lengths[0] + S, "{defect:?}: old failures must not delay that: {lengths:?}");
+
+        command(&mut later, Verb::Drain, 2);
+        reach(&mut later, "the drain ends", |it| {
+            it.answer_to(node(1), request(Verb::Drain, 2)) == Some(Progress::Done)
+        });
+        later.add_defect(defect, set(&[1, 3]), DAEMON, FOREVER);
+        later.end_resource(DAEMON);
+        wait(&mut later, 100 * S);
+        command(&mut later, Verb::Drain, 2);
+        wait(&mut later, 100 * S);
+        assert!(is_drained(&later), "{defect:?}");
+    }
+    let mut world = running(&[web(&[2, 3])]);
+    world.add_defect(Defect::Fails(Start), set(&[3]), DAEMON, FOREVER);
+    command(&mut world, Verb::Restart, 0);
+    assert!(world.run_until_exactly(S, |world| world.answering(ADDRESS).is_empty()), "not reached: the restart");
+    command(&mut world, Verb::Drain, 2);
+    assert!(world.run_until(60 * S, |world| !is_drained(world)), "a service that is starting returns too");
+    arrives(&mut world, 2);
+    wait(&mut world, S);
+    world.repair_resources();
+    command(&mut world, Verb::Drain, 2);
+    arrives(&mut world, 3);
+
+    let mut world = running(&[web(&[2, 3])]);
+    command(&mut world, Verb::Drain, 2);
+    let mut both = world.clone();
+    world.power_off(node(3));
+    wait(&mut world, 20 * S);
+    arrives(&mut world, 2);
+    command(&mut both, Verb::Drain, 3);
+    wait(&mut both, 60 * S);
+    assert!(is_drained(&both), "the operator has left the service no place");
 }
 
 /// The last node loses its network, and another one boots. That one takes over, which is why a node that is alone

@@ -41,6 +41,16 @@ pub(super) fn v7_service_leaves_a_dead_path_only_by_a_fence() {
     }
 }
 
+/// Node 2 stops the service during a short loss of its path, for a drain that is not taken back.
+fn drain_on_a_dead_path(world: &mut World) {
+    command(world, Verb::Freeze, 0);
+    command(world, Verb::Drain, 2);
+    wait(world, S);
+    world.hang_disk(node(2), 0, world.now() + 2 * S);
+    world.run_to(world.now() + 200 * MS);
+    assert!(world.request_service(node(1), request(Verb::Thaw, 0)));
+}
+
 /// The path fails just before a stop, which succeeds at once. It comes back before the agent would call it dead.
 pub(super) fn v7_stop_on_a_dead_path_hands_nothing_over() {
     for dead_stop in [DeadStop::Reports, DeadStop::Succeeds] {
@@ -48,9 +58,7 @@ pub(super) fn v7_stop_on_a_dead_path_hands_nothing_over() {
         let options = Options { dead_stop, slow_writes: 1_000_000, app_every: 50 * MS, ..Options::calm(2, false) };
         let mut world = running_in(options, &[web(&[2, 1])]);
         wait(&mut world, 2 * S);
-        world.hang_disk(node(2), 0, world.now() + 2 * S);
-        world.run_to(world.now() + 200 * MS);
-        assert!(world.request_service(node(1), request(Verb::Drain, 2)));
+        drain_on_a_dead_path(&mut world);
         wait(&mut world, 50 * S);
         assert_eq!(world.holders_of(MOUNT), set(&[]), "the taint has ended early");
         arrives(&mut world, 1);
@@ -362,11 +370,19 @@ fn patient(spec: ServiceSpec) -> ServiceSpec {
 /// The stop for a drain meets a disk fault. The drained node may not start the service again, and no other may either.
 pub(super) fn v7_service_is_not_held_up_by_a_drained_node() {
     let mut world = writing(DeadStop::Reports, &[patient(web(&[2, 3]))]);
-    world.hang_disk(node(2), 0, world.now() + 2 * S);
-    world.run_to(world.now() + 200 * MS);
-    assert!(world.request_service(node(1), request(Verb::Drain, 2)));
+    drain_on_a_dead_path(&mut world);
     fails_over(&mut world);
     assert_eq!(resets(&world), 1);
+}
+
+/// The stop for a drain meets a disk fault while the command waits. The service returns, which needs no reset.
+pub(super) fn s3_drain_that_meets_a_disk_fault_is_taken_back() {
+    let mut world = writing(DeadStop::Reports, &[patient(web(&[2, 3]))]);
+    world.hang_disk(node(2), 0, world.now() + 2 * S);
+    world.run_to(world.now() + 200 * MS);
+    command(&mut world, Verb::Drain, 2);
+    wait(&mut world, 60 * S);
+    assert_eq!((world.answering(ADDRESS), times(&world, Start, MOUNT).len(), resets(&world)), (set(&[2]), 2, 0));
 }
 
 /// After an outage of all nodes two services change, so each inherits the taints of both owners.

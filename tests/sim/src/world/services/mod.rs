@@ -12,9 +12,9 @@
 
 use std::collections::BTreeSet;
 
-use quorate::base::NodeId;
 use quorate::base::directives::ServiceRequest;
 use quorate::base::service::Operation;
+use quorate::base::{NodeId, NodeSet};
 
 use super::{Due, World};
 use crate::queue::{MS, Micros, S};
@@ -60,6 +60,8 @@ pub(super) struct Services {
     calls: Vec<Call>,
     /// The accepted requests of all operators.
     typed: Vec<(NodeId, ServiceRequest)>,
+    /// The nodes whose drain has reported success to a waiting command.
+    answered_drains: NodeSet,
     /// The file systems that somebody has mounted by hand.
     meddled: BTreeSet<Resource>,
     /// The resources that have passed a check.
@@ -76,6 +78,7 @@ impl Services {
             defects: Vec::new(),
             calls: Vec::new(),
             typed: Vec::new(),
+            answered_drains: NodeSet::EMPTY,
             meddled: BTreeSet::new(),
             checked: BTreeSet::new(),
         }

@@ -116,7 +116,7 @@ impl World {
         let spare = self.switch_a_spare_off();
         self.watch(SETTLED, &mut truth, None);
         let fault = self.services.rng.pick(&Lasting::ALL);
-        self.begin_lasting(fault);
+        let hits_all = self.begin_lasting(fault);
         let earliest = if fault.is_of_network() { SPLIT_NOTICED } else { NOTICED };
         let delay = earliest.max(NOTICED + self.services.rng.magnitude(MS, 60 * S));
         self.watch(delay, &mut truth, None);
@@ -133,7 +133,10 @@ impl World {
         }
         let is_harmless = fault == Lasting::Nothing && preview.down.is_empty() && !control_truth.has_paged;
         let paged = (is_harmless && truth.has_paged).then(|| "a false page".to_owned());
-        if fault.is_latent() {
+        // A drain is taken back if the start fails, so the service returns to the node on which it ran.
+        let is_drain = matches!(command, Command::Request(_, request) if request.verb == Verb::Drain);
+        let returns = is_drain && fault == Lasting::Resource(Defect::Fails(Operation::Start)) && !hits_all;
+        if fault.is_latent() && !returns {
             preview.down = ServiceSet::ALL;
         }
         if let Some(harm) = self.harm_beside(&control, preview).or(paged) {
@@ -210,8 +213,9 @@ impl World {
         (!running.is_empty()).then(|| self.services.rng.pick(&running))
     }
 
-    fn begin_lasting(&mut self, fault: Lasting) {
-        let Some(node) = self.draw_running_node() else { return };
+    /// True if a resource has the fault on all nodes.
+    fn begin_lasting(&mut self, fault: Lasting) -> bool {
+        let Some(node) = self.draw_running_node() else { return false };
         let (all, disk) = (self.settings.nodes, self.services.rng.below(self.options.data_disks.into()) as usize);
         self.log(|| format!("*** {fault:?} ({node}, disk {disk})"));
         let others: Vec<NodeId> = all.iter().filter(|other| *other != node).collect();
@@ -238,8 +242,10 @@ impl World {
                     let resource = self.services.rng.pick(&resources);
                     self.add_defect(defect, nodes, resource, LASTING);
                 }
+                return nodes == all;
             }
         }
+        false
     }
 
     fn draw_command(&mut self, spare: Option<NodeId>) -> Command {

@@ -163,7 +163,10 @@ impl World {
         let is_meddled = self.checker.history_of(view.id, request.service).any(|(_, spec)| self.was_meddled(spec));
         match request.verb {
             Verb::Conflict if !is_meddled => self.fail_service("V4", format!("false alarm: {request:?}")),
-            Verb::Conflict | Verb::Reset | Verb::ResetAfterFault | Verb::Pin => {}
+            Verb::DrainFailed if self.services.answered_drains.contains(by) => {
+                self.fail_service("V6", format!("{request:?} after the drain has reported success"))
+            }
+            Verb::Conflict | Verb::Reset | Verb::ResetAfterFault | Verb::Pin | Verb::DrainFailed => {}
             _ if done > typed => {
                 self.fail_service("V6", format!("{request:?}: typed {typed} times, done {done} times"))
             }

@@ -149,6 +149,9 @@ impl World {
         // The coordinator follows a move whose stop has failed with a pin.
         let is_pin = |it: ServiceRequest| (it.verb, it.service) == (Verb::Pin, request.service);
         let last = overview.view.directives.last;
+        if last.is_some_and(|last| last.request.verb == Verb::DrainFailed) {
+            return Some(Progress::Failed);
+        }
         let is_carried_out = last.is_some_and(|last| (last.by, last.request) == (by, request) || is_pin(last.request));
         if !is_carried_out || !progress::all_know(&status, &overview) {
             return Some(Progress::Waiting);
@@ -162,12 +165,21 @@ impl World {
 
     /// Compares the first answer other than "waiting" with the world.
     pub(super) fn judge_answer(&mut self, request: ServiceRequest, answer: Progress) {
+        if let (Verb::Drain, Some(node)) = (request.verb, request.node) {
+            self.services.answered_drains.set(node, answer == Progress::Done);
+        }
+        let is_taken_back = |node: NodeId| {
+            let mut views = self.settings.nodes.iter().filter_map(|it| self.view_of(it));
+            views.any(|(view, _)| {
+                view.directives.last.is_some_and(|it| (it.by, it.request.verb) == (node, Verb::DrainFailed))
+            })
+        };
         let specs =
             || self.settings.services.iter().filter(|spec| request.verb == Verb::Drain || spec.id == request.service);
         let is_reached = specs().all(|spec| {
             let holds = |node: NodeId| self.machines[node.index()].host.holds_part_of(spec);
             match (request.verb, request.node) {
-                (Verb::Drain, node) => !node.is_some_and(holds),
+                (Verb::Drain, node) => !node.is_some_and(|node| holds(node) || is_taken_back(node)),
                 (Verb::Stop, _) => !self.settings.nodes.iter().any(holds),
                 (Verb::Move, Some(node)) => self.servers_of(spec).contains(node),
                 _ => !self.servers_of(spec).is_empty(),

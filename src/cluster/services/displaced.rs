@@ -1,0 +1,83 @@
+//! Rule S3: a drain that costs a service is taken back. The drained node decides that, since it knows what ran there.
+
+use super::overview::{Overview, may_start};
+use crate::base::directives::Flags;
+use crate::base::service::{Obstacle, State};
+use crate::base::{NodeId, NodeSet};
+
+/// A service that ran on this node when it was drained, or ran nowhere, and has not run elsewhere since.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Displaced {
+    /// The nodes that were expected to take it.
+    heirs: NodeSet,
+    /// The nodes that have given it up since.
+    pub failed: NodeSet,
+    /// No node is left to try it.
+    pub is_lost: bool,
+}
+
+impl Displaced {
+    /// `None` if the service does not depend on this node, or no other could run it. The preview has said the latter.
+    pub fn new(service: usize, me: NodeId, overview: &Overview<'_>) -> Option<Displaced> {
+        let pauses = |node| {
+            let has_given_up = overview.report(service, node).give_ups > 0;
+            has_given_up && matches!(overview.obstacle(service, node), Some(Obstacle::Failed(_)))
+        };
+        let is_heir = |node: &NodeId| is_fit_soon(service, *node, overview) || pauses(*node);
+        let heirs: NodeSet = allowed(service, me, overview).iter().filter(is_heir).collect();
+        let runs = |node| overview.report(service, node).state == State::Running;
+        // A service that fails here too would gain nothing by its return.
+        let is_on_its_way = !overview.view.members.iter().any(runs) && overview.report(service, me).give_ups == 0;
+        ((runs(me) || is_on_its_way) && !heirs.is_empty()).then_some(Displaced {
+            heirs,
+            failed: NodeSet::EMPTY,
+            is_lost: false,
+        })
+    }
+
+    /// The state after the latest reports. `None` once the drain stands.
+    pub fn follow(mut self, service: usize, me: NodeId, overview: &Overview<'_>) -> Option<Displaced> {
+        let is_wanted = !overview.directive(service).flags.intersects(Flags::STOPPED | Flags::FROZEN);
+        let may_return = overview.specs[service].rank(me).is_some() && overview.view.directives.drained.contains(me);
+        if !is_wanted || !may_return {
+            return None;
+        }
+        let own = overview.report(service, me);
+        if own.state.holds() || !overview.behind().is_empty() {
+            return Some(self);
+        }
+        if own.obstacle.is_some() {
+            return None;
+        }
+        // The coordinator may have taken the request already, so no command may report success any more.
+        if self.is_lost {
+            return Some(self);
+        }
+        let runs = |node| overview.report(service, node).state == State::Running;
+        if overview.view.members.iter().any(|node| runs(node) && !overview.report(service, node).awaits_check) {
+            return None;
+        }
+        let is_kept_off = |node: &NodeId| {
+            let obstacle = overview.obstacle(service, *node);
+            matches!(obstacle, Some(Obstacle::Drained | Obstacle::NotListed | Obstacle::Apart(_)))
+        };
+        self.heirs = self.heirs.iter().filter(|node| !is_kept_off(node)).collect();
+        // A node that has failed keeps the service for long if the others have failed recently too.
+        let is_kept = !overview.holders(service).intersection(self.failed).is_empty();
+        let gets_a_turn = |node| !is_kept || overview.report(service, node).failure.is_none();
+        let is_trying = |node| is_fit_soon(service, node, overview) && gets_a_turn(node);
+        self.is_lost = !allowed(service, me, overview).without(self.failed).iter().any(is_trying);
+        // Otherwise it is the operator or the configuration that leaves the service no place.
+        (!self.heirs.is_empty()).then_some(self)
+    }
+}
+
+/// The other members that rule V7 lets start the service.
+fn allowed(service: usize, me: NodeId, overview: &Overview<'_>) -> NodeSet {
+    may_start(overview.view.members, overview.tainted(service)).without(NodeSet::of(me))
+}
+
+/// Has the node no obstacle, or one that passes by itself?
+fn is_fit_soon(service: usize, node: NodeId, overview: &Overview<'_>) -> bool {
+    matches!(overview.obstacle(service, node), None | Some(Obstacle::Booting | Obstacle::Probing | Obstacle::OldConfig))
+}
