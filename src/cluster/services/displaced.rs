@@ -46,8 +46,9 @@ impl Displaced {
         if own.state.holds() || !overview.behind().is_empty() {
             return Some(self);
         }
-        if own.obstacle.is_some() {
-            return None;
+        if let Some(obstacle) = own.obstacle {
+            // Rule V7: no other node may start the service, so its return saves a reset if the disk comes back.
+            return (own.tainted && obstacle.is_fault()).then_some(self);
         }
         // The coordinator may have taken the request already, so no command may report success any more.
         if self.is_lost {

@@ -127,7 +127,8 @@ pub fn of_drain(drain: bool, node: NodeId, service: &ServiceStatus<'_>) -> Progr
         return if stays { Failed } else { Waiting };
     }
     if drain && service.report(node).is_displaced {
-        return if stays_stuck(service) { Failed } else { Waiting };
+        let is_held_up = stays_stuck(service) || service.report(node).obstacle.is_some();
+        return if is_held_up { Failed } else { Waiting };
     }
     let is_starting = is_in_progress(service, Condition::Starting) && !is_frozen;
     if is_starting || of_start(service, None) == Waiting { Waiting } else { Done }

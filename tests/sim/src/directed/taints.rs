@@ -377,12 +377,15 @@ pub(super) fn v7_service_is_not_held_up_by_a_drained_node() {
 
 /// The stop for a drain meets a disk fault while the command waits. The service returns, which needs no reset.
 pub(super) fn s3_drain_that_meets_a_disk_fault_is_taken_back() {
-    let mut world = writing(DeadStop::Reports, &[patient(web(&[2, 3]))]);
-    world.hang_disk(node(2), 0, world.now() + 2 * S);
-    world.run_to(world.now() + 200 * MS);
-    command(&mut world, Verb::Drain, 2);
-    wait(&mut world, 60 * S);
-    assert_eq!((world.answering(ADDRESS), times(&world, Start, MOUNT).len(), resets(&world)), (set(&[2]), 2, 0));
+    // The agent calls the disk lost only in the longer outage.
+    for outage in [2 * S, 9 * S] {
+        let mut world = writing(DeadStop::Reports, &[patient(web(&[2, 3]))]);
+        world.hang_disk(node(2), 0, world.now() + outage);
+        world.run_to(world.now() + 200 * MS);
+        command(&mut world, Verb::Drain, 2);
+        wait(&mut world, 60 * S);
+        assert_eq!((world.answering(ADDRESS), times(&world, Start, MOUNT).len(), resets(&world)), (set(&[2]), 2, 0));
+    }
 }
 
 /// After an outage of all nodes two services change, so each inherits the taints of both owners.
