@@ -412,6 +412,17 @@ impl World {
     /// The status of every node, for the report.
     pub(super) fn describe_divergence(&self) -> String {
         let mut text = "not all nodes recovered after the faults were healed:".to_string();
+        text.push_str(&format!(
+            "\n    targets guard all: {}, configured: {}, disks active: {}, locked: {}",
+            self.targets_guard_all(),
+            self.all_configured(),
+            self.all_disks_active(),
+            self.all_locked()
+        ));
+        for (index, disk) in self.disks.iter().enumerate() {
+            let registrations: Vec<_> = disk.target.registrations().collect();
+            text.push_str(&format!("\n    disk {index}: {:?}, {registrations:?}", disk.target.held()));
+        }
         for node in 0..self.machines.len() {
             let line = match self.status(node) {
                 None => "off".to_string(),
