@@ -46,6 +46,8 @@ struct PathThread {
     busy: bool,
     /// The device is gone. The path is removed when its job has ended.
     gone: bool,
+    /// Something other than this thread has taken the path out of the map.
+    has_left_map: bool,
     /// The state that was last logged.
     reported: &'static str,
 }
@@ -102,10 +104,10 @@ impl Multipath {
 
     /// The paths of the map; none without one.
     pub fn count(&mut self) -> PathCount {
-        let paths = || self.map.iter().flat_map(|map| (0..PATHS_MAX).filter_map(|index| map.paths.path(index)));
-        let in_use = paths().filter(|path| path.carries_writes()).count() as u8;
+        let Some(map) = &mut self.map else { return PathCount::default() };
+        let in_use = map.count_paths_in_use();
         self.most_in_use = self.most_in_use.max(in_use);
-        PathCount { in_use, known: self.most_in_use.max(paths().count() as u8) }
+        PathCount { in_use, known: self.most_in_use.max(map.threads.iter().flatten().count() as u8) }
     }
 
     /// The `wwid:` name of the disk that the configured name has led to first.
@@ -179,11 +181,27 @@ impl Map {
         }
         match Worker::start("path", move |job| if barred && job != Job::Hold { Err(NO_PATH) } else { run(job) }) {
             Ok(worker) => {
-                self.threads[index] = Some(PathThread { name, worker, busy: false, gone: false, reported: "" });
+                let thread = PathThread { name, worker, busy: false, gone: false, has_left_map: false, reported: "" };
+                self.threads[index] = Some(thread);
                 self.paths.add(index);
             }
             Err(error) => refuse(&error),
         }
+    }
+
+    /// Asks the kernel too, since a path can leave the map after its `Offer`, as by `multipathd del path`.
+    fn count_paths_in_use(&mut self) -> u8 {
+        let is_mapped = self.threads.each_ref().map(|thread| thread.as_ref().is_some_and(|it| it.name.is_mapped()));
+        // A map that has been flushed, as for the removal of its disk, lacks no path.
+        let has_map = is_mapped.contains(&true);
+        let mut in_use = 0;
+        for (index, thread) in self.threads.iter_mut().enumerate() {
+            let Some(thread) = thread else { continue };
+            let is_offered = self.paths.path(index).is_some_and(Path::carries_writes);
+            thread.has_left_map = is_offered && has_map && !is_mapped[index];
+            in_use += u8::from(is_offered && !thread.has_left_map);
+        }
+        in_use
     }
 
     fn command(&mut self, disk: &str, command: PrCommand, not_after_ms: u64) -> PrOutcome {
@@ -217,10 +235,14 @@ impl Map {
                 thread.busy = false;
                 self.paths.done(index, outcome, clock::boottime_ms());
             }
-            let news = if thread.gone { Some("is gone") } else { self.paths.path(index).and_then(describe) };
+            let news = match self.paths.path(index) {
+                _ if thread.gone => Some("is gone"),
+                _ if thread.has_left_map => Some("has left the map; if it stays unused, delete it and rescan"),
+                path => path.and_then(describe),
+            };
             if let Some(news) = news.filter(|news| *news != thread.reported) {
                 thread.reported = news;
-                let is_fault = thread.gone || self.paths.path(index).is_some_and(has_failed);
+                let is_fault = thread.gone || thread.has_left_map || self.paths.path(index).is_some_and(has_failed);
                 let level = if is_fault { log::Level::Warn } else { log::Level::Info };
                 log::log!(level, "data disk {disk}: path {} {news}", thread.name.node().display());
             }
@@ -268,6 +290,28 @@ mod tests {
         for (names, session, barred) in [("a", "1", false), ("b", "2", false), ("a", "3", true), ("a", "1", false)] {
             assert_eq!(is_second_session(&mut logins, (names.into(), session.into())), barred);
         }
+    }
+
+    #[test]
+    fn a_path_that_has_left_the_map_is_not_in_use() {
+        let root = std::env::temp_dir().join(format!("quorate-left-map-{}", std::process::id()));
+        let paths = Paths::new(600_000, Some((PrKey(1), true)));
+        let mut map = Map { wwid: "naa.61".into(), paths, threads: Default::default(), logins: Vec::new() };
+        for name in ["sda", "sdb"] {
+            std::fs::create_dir_all(root.join(name).join("holders/dm-0")).unwrap();
+            std::fs::write(root.join(name).join("diskseq"), "1").unwrap();
+            map.add("disk", None, PathName::of(root.join(name)).unwrap(), |_| Ok(PrReply::Good));
+        }
+        let deadline_ms = clock::boottime_ms() + 60_000;
+        while map.count_paths_in_use() < 2 {
+            assert!(clock::boottime_ms() < deadline_ms, "the paths were not admitted");
+            assert_eq!(map.command("disk", PrCommand::TestUnitReady, u64::MAX), Ok(PrReply::Good));
+        }
+        std::fs::remove_dir(root.join("sdb/holders/dm-0")).unwrap();
+        assert_eq!(map.count_paths_in_use(), 1);
+        std::fs::remove_dir(root.join("sda/holders/dm-0")).unwrap();
+        assert_eq!(map.count_paths_in_use(), 2, "a map that was flushed raises no alarm");
+        std::fs::remove_dir_all(&root).unwrap();
     }
 
     #[test]

@@ -7,11 +7,12 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
+use std::mem::MaybeUninit;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use rustix::fs::OFlags;
+use rustix::fs::{OFlags, RawDir};
 
 use super::census::Census;
 use super::scan;
@@ -123,6 +124,19 @@ impl PathName {
     /// Does the device still exist?
     pub fn exists(&self) -> bool {
         PathName::of(self.dir.clone()).as_ref() == Some(self)
+    }
+
+    /// Does a map have the device? This follows each command, so it lists the directory without `lock_listing`.
+    pub fn is_mapped(&self) -> bool {
+        let Ok(holders) = File::open(self.dir.join("holders")) else { return false };
+        let mut buffer = [MaybeUninit::uninit(); 512];
+        let mut entries = RawDir::new(holders, &mut buffer);
+        while let Some(Ok(entry)) = entries.next() {
+            if !entry.file_name().to_bytes().starts_with(b".") {
+                return true;
+            }
+        }
+        false
     }
 
     /// For an iSCSI path to LIO: the names by which LIO grants access, and the name of the session.
@@ -240,7 +254,7 @@ impl<U: Unit> PathDevice<U> {
         if permit.exists() {
             fs::remove_file(permit)?;
         }
-        if !self.held || self.is_mapped() {
+        if !self.held || self.name.is_mapped() {
             self.announce("remove")?;
         }
         self.held = true;
@@ -249,7 +263,7 @@ impl<U: Unit> PathDevice<U> {
             match OpenOptions::new().read(true).custom_flags(flags).open(&self.node) {
                 Ok(file) => self.claim = Some(file),
                 // An offline device cannot be opened, by a map either. It is claimed before its next command.
-                Err(error) => return Ok(error.raw_os_error() == Some(libc::ENXIO) && !self.is_mapped()),
+                Err(error) => return Ok(error.raw_os_error() == Some(libc::ENXIO) && !self.name.is_mapped()),
             }
         }
         Ok(true)
@@ -262,7 +276,7 @@ impl<U: Unit> PathDevice<U> {
         (self.held, self.claim) = (false, None);
         // Even a path in the map needs the event, since udev may have marked it meanwhile.
         self.announce("add")?;
-        Ok(self.is_mapped())
+        Ok(self.name.is_mapped())
     }
 
     /// Puts the disk under the udev rule.
@@ -282,11 +296,6 @@ impl<U: Unit> PathDevice<U> {
             self.announced = (action, now_ms);
         }
         Ok(())
-    }
-
-    fn is_mapped(&self) -> bool {
-        let _turn = lock_listing();
-        entries(&self.name.dir.join("holders")).next().is_some()
     }
 }
 
