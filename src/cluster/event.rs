@@ -121,6 +121,9 @@ pub enum Event<'a> {
     },
     /// The operating system has finished booting, or is about to go down.
     System(System),
+    /// One of the `Node::failed_starts` of an earlier agent on this machine. Ignored unless `Node::supervised` has that
+    /// definition.
+    StartFailedBefore(FailedStart),
     /// An operator's request about services. Ignored if `Node::may_request` refuses it.
     ServiceRequest(ServiceRequest),
     /// The result of `Resource`.
@@ -130,6 +133,15 @@ pub enum Event<'a> {
         /// The result.
         outcome: Outcome,
     },
+}
+
+/// A service whose last start on this node has failed (rule S12).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FailedStart {
+    /// The service.
+    pub service: ServiceId,
+    /// The `ServiceSpec::resources_digest` of the definition that has failed.
+    pub resources_digest: u32,
 }
 
 /// Whether the operating system can run services.

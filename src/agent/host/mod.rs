@@ -1,6 +1,7 @@
 //! The machine that the agent runs on: its boot, memory and watchdog, and the state of its operating system.
 
 pub(crate) mod early;
+pub(super) mod failed_starts;
 pub(super) mod last_run;
 pub mod memory;
 pub(super) mod readiness;

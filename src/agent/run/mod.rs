@@ -21,6 +21,7 @@ use super::config::installed::Installed;
 use super::config::reconfigure::Configs;
 use super::dlm::lockspaces::{CannotStart, Lockspaces};
 use super::dlm::plocks::PlockThread;
+use super::host::failed_starts::FailedStarts;
 use super::host::last_run::LastRun;
 use super::host::root_disk::{self, RootDisk};
 use super::host::sleep::Sleeper;
@@ -121,6 +122,7 @@ pub struct Agent {
     /// Set while an operator's configuration waits for its copy on the quorum disk: the end of that wait.
     config_held_until_ms: Option<u64>,
     last_run: LastRun,
+    failed_starts: FailedStarts,
     event_log: Box<EventLog>,
     operator: Operator,
     gossip: Box<Gossip>,
@@ -178,6 +180,7 @@ impl Agent {
         let directory = emulate.as_deref().unwrap_or(LOCAL_DIRECTORY).as_ref();
         let hooks = Hooks::start(&cluster, node, directory)?;
         let last_run = LastRun::start(directory, node)?;
+        let failed_starts = FailedStarts::start(directory, node)?;
         if let Some(login) = &cluster.console.login {
             consoles.lock(login)?;
         }
@@ -240,6 +243,7 @@ impl Agent {
             root_disk: RootDisk::start(root_disk::PROGRAM)?,
             config_held_until_ms: None,
             last_run,
+            failed_starts,
             event_log: Box::new(EventLog::new()),
             operator: Operator::new(consoles, server, hooks, now_ms),
             gossip,
@@ -330,7 +334,7 @@ impl Agent {
         }
         self.root_disk.turn(now_ms);
         self.leave_further(now_ms);
-        self.record_run();
+        self.record_run(now_ms);
         self.serve(now_ms);
         self.drive_resources();
         if self.may_exit(now_ms) {
@@ -374,6 +378,7 @@ impl Agent {
         }
         ready |= self.config_file.poll_done(cx).is_ready();
         ready |= self.last_run.poll(cx);
+        ready |= self.failed_starts.poll(cx);
         if let Some(area) = &self.config_area {
             ready |= area.poll_done(cx).is_ready();
         }

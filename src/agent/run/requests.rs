@@ -20,7 +20,8 @@ const ANSWER_MS: u64 = 1_000;
 impl Agent {
     /// True if the node has left and the process may exit.
     pub(super) fn may_exit(&self, now_ms: u64) -> bool {
-        let is_done = self.operator.hooks.are_idle() && !self.last_run.is_on_record();
+        let has_written = !self.last_run.is_on_record() && !self.failed_starts.is_busy();
+        let is_done = self.operator.hooks.are_idle() && has_written;
         self.ended_ms
             .is_some_and(|ended_ms| now_ms >= ended_ms + HOOKS_MS_MAX || (is_done && now_ms >= ended_ms + ANSWER_MS))
     }

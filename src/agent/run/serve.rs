@@ -64,8 +64,9 @@ impl Agent {
         self.report(now_ms);
     }
 
-    /// Keeps on the local disk whether this node is a member, and learns from there of a failure in an earlier boot.
-    pub(super) fn record_run(&mut self) {
+    /// Keeps on the local disk whether this node is a member and which starts have failed, and learns from there what
+    /// has failed in an earlier boot.
+    pub(super) fn record_run(&mut self, now_ms: u64) {
         // An image keeps no file over a reboot.
         if matches!(self.host, Host::Initramfs | Host::Booting) || process::is_init() {
             return;
@@ -76,6 +77,17 @@ impl Agent {
         if let Some((node, incarnation)) = earlier.and_then(|key| key.owner(self.cluster.id)) {
             let restart_s = Some(clock::wall_clock_s());
             self.gossip.learn(NodeFailure { node, incarnation, last_words: None, eviction: None, restart_s });
+        }
+        self.record_failed_starts(now_ms);
+    }
+
+    fn record_failed_starts(&mut self, now_ms: u64) {
+        for start in self.failed_starts.collect(now_ms) {
+            self.step(Event::StartFailedBefore(start));
+        }
+        // The core ignores what the file says before it follows a view, and after it has left.
+        if self.node.service_overview().is_some() && self.leaving != Leaving::Gone {
+            self.failed_starts.store(self.node.failed_starts().collect(), now_ms);
         }
     }
 

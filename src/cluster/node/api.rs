@@ -7,7 +7,7 @@ use crate::base::directives::ServiceRequest;
 use crate::base::limits::LOCKSPACES_MAX;
 use crate::base::{ConfigStamp, DiskSet, Incarnation, NodeId, ServiceId, View};
 use crate::cluster::cx::End;
-use crate::cluster::event::{Settings, Withdrawals};
+use crate::cluster::event::{FailedStart, Settings, Withdrawals};
 use crate::cluster::leaving::Outlook;
 use crate::cluster::lockspaces::{LockspaceStatus, WaitingFor};
 use crate::cluster::policy::{flapping, outage, plan};
@@ -220,6 +220,12 @@ impl Node {
     /// The services that this node supervises.
     pub fn supervised(&self) -> impl Iterator<Item = Supervised<'_>> + Clone {
         self.services.supervised()
+    }
+
+    /// The services whose last start on this node has failed. A machine that can keep them over a reboot gives them to
+    /// its next agent as `Event::StartFailedBefore` (rule S12).
+    pub fn failed_starts(&self) -> impl Iterator<Item = FailedStart> {
+        self.services.failed_starts()
     }
 
     /// The longest time that stopping all services may take.

@@ -146,6 +146,7 @@ impl Node {
             Event::LockspaceGone(name) => self.lockspaces.gone(name, step),
             Event::LockspaceDone { op, result } => self.lockspaces.done(op, result, step),
             Event::System(system) => self.services.system = system,
+            Event::StartFailedBefore(start) => self.services.recall_failed_start(start),
             Event::ServiceRequest(request) => services::request(&self.cx, &self.state, &mut self.services, request),
             Event::ResourceDone { op, outcome } => self.services.done(op, outcome),
         }

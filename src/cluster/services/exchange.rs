@@ -11,7 +11,7 @@ use crate::base::directives::{Amendment, ServiceRequest, Verb};
 use crate::base::limits::NODES_MAX;
 use crate::base::service::{Failure, Operation, Outcome, Plan, State};
 use crate::base::{Directives, NodeId, ServiceId, View, ViewId};
-use crate::cluster::event::{Op, SelfFence, System};
+use crate::cluster::event::{FailedStart, Op, SelfFence, System};
 use crate::cluster::trace::ServiceEvent;
 use crate::wire::ServicesReport;
 
@@ -87,6 +87,18 @@ impl Services {
     /// The services that this node supervises.
     pub fn supervised(&self) -> impl Iterator<Item = Supervised<'_>> + Clone {
         self.supervisor.instances.iter().map(Instance::supervised)
+    }
+
+    /// The services whose last start on this node has failed.
+    pub fn failed_starts(&self) -> impl Iterator<Item = FailedStart> {
+        self.supervisor.instances.iter().filter_map(Instance::failed_start)
+    }
+
+    /// Takes over a failed start from an earlier agent on this machine.
+    pub fn recall_failed_start(&mut self, start: FailedStart) {
+        if let Some(instance) = self.supervisor.instance(start.service) {
+            instance.recall_failed_start(start);
+        }
     }
 
     /// True if this node is the owner of any service.

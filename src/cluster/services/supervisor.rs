@@ -3,7 +3,7 @@
 use heapless::Vec;
 
 use super::context::{Context, Effects};
-use super::instance::{Duty, Instance};
+use super::instance::{Duty, FORGOTTEN_START, Instance};
 use super::overview::Overview;
 use super::spec::ServiceSpec;
 use crate::base::directives::Flags;
@@ -180,8 +180,7 @@ impl Supervisor {
 /// Rule S12: the failed start of this standby that the view remembers.
 fn recorded_failure(instance: &Instance, cx: &Context<'_>) -> Option<Failure> {
     let is_recorded = cx.view.directives.of(instance.spec.id).failed_on == Some(cx.me);
-    let failure = Failure { resource: 0, operation: Operation::Start, fault: Fault::Forgotten };
-    (is_recorded && instance.state() == State::Stopped).then_some(failure)
+    (is_recorded && instance.state() == State::Stopped).then_some(FORGOTTEN_START)
 }
 
 /// May the outdated service have a resource that the other one has gained?

@@ -7,7 +7,7 @@
 use quorate::api::socket;
 use quorate::base::view::Incarnations;
 use quorate::base::{Change, DiskSet, Incarnation, NodeId, NodeSet, Nonce, Phase, Proposal, Term, View, ViewId};
-use quorate::cluster::event::{Score, System};
+use quorate::cluster::event::{FailedStart, Score, System};
 use quorate::cluster::{Boot, Event, Node, Settings};
 use quorate::config::{Cluster, Demand, check};
 use quorate::disk::{DiskError, HeaderFault, HeaderInfo, NodeFlags, SlotRead};
@@ -213,6 +213,12 @@ fn service_event(input: &mut Input<'_>, driver: &mut Driver) {
             System::RootFails,
         ]))),
         1 => driver.step(Event::ServiceRequest(services::request(input))),
+        2 if input.below(4) == 0 => {
+            let service = services::request(input).service;
+            let spec = driver.node.supervised().map(|it| it.spec).find(|spec| spec.id == service);
+            let resources_digest = spec.map_or(0, |spec| spec.resources_digest);
+            driver.step(Event::StartFailedBefore(FailedStart { service, resources_digest }));
+        }
         2..=4 => driver.finish_resource(services::outcome(input)),
         _ => {
             let followed = driver.node.service_overview().map(|overview| (overview.view.id, overview.plan));

@@ -41,6 +41,7 @@ fn threads_for_heartbeats_and_disks_have_real_time_priority() {
         of("flusher", urgent),
         of("config", ORDINARY),
         of("config-file", ORDINARY),
+        of("failed-starts", ORDINARY),
         of("installed", ORDINARY),
         of("last-run", ORDINARY),
         of("mounts", ORDINARY),

@@ -5,6 +5,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixListener;
 
 use quorate::api::{Client, Exit};
+use quorate::base::ServiceId;
 use quorate::config::hook::Kinds;
 use quorate::config::{Cluster, Hook, schema};
 use serde_json::Value;
@@ -135,6 +136,26 @@ fn a_drain_that_costs_a_service_is_taken_back() {
     operator.sets("my-vm3.no-start", true);
     operator.types("node drain -y", 1, "The drain was taken back").finds_it_on(&[1]);
     operator.types("service stop web -y", 0, "").types("check", 0, "service web is to stay stopped");
+}
+
+#[test]
+fn a_failed_start_outlasts_a_stop_of_a_cluster_without_a_quorum_disk() {
+    let operator = Operator::new("failed-start-kept");
+    let mut agents = operator.0.start_all();
+    operator.types("wait --service web", 0, "is running").types("service move web my-vm1 -y", 0, "is running");
+    operator.sets("my-vm2.no-start", true);
+    operator.types("service move web my-vm2 -y", 1, "");
+    let file = || fs::read(operator.0.dir.join("failed-starts-node2")).unwrap_or_default();
+    wait_until("node 2 has recorded the failure", || file().starts_with(&ServiceId::of("web").0.to_be_bytes()));
+    operator.types("service stop web -y", 0, "");
+    agents.clear();
+    let _agents = operator.0.start_all();
+    wait_for("the health names the standby", || {
+        let text = unwrapped(&operator.0.quorate(1, &["check"]).1);
+        if text.contains("WARNING - service web may fail to start on my-vm2") { Ok(()) } else { Err(text) }
+    });
+    operator.types("wait --service web", 0, "is running").types("service start web -y", 0, "");
+    wait_until("node 2 has forgotten the failure", || file().is_empty());
 }
 
 fn own_commands(operator: &Operator) {

@@ -68,6 +68,7 @@ kinds! {
     "system up" = Event::System(System::Up | System::Booting),
     "shutdown" = Event::System(System::ShuttingDown),
     "root fails" = Event::System(System::RootFails),
+    "start failed before" = Event::StartFailedBefore(_),
     "request" = Event::ServiceRequest(_),
     "resource done" = Event::ResourceDone { outcome: Outcome::Done, .. },
     "resource found" = Event::ResourceDone { outcome: Outcome::Found, .. },

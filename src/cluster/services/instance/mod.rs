@@ -18,9 +18,9 @@ use crate::base::ResourceSet;
 use crate::base::directives::{ServiceRequest, Verb};
 use crate::base::limits::RESOURCES_MAX;
 use crate::base::service::{
-    Failure, Finding, Obstacle, OnStuck, Operation, Outcome, Record, STANDSTILL_MS, ServiceReport, State,
+    Failure, Fault, Finding, Obstacle, OnStuck, Operation, Outcome, Record, STANDSTILL_MS, ServiceReport, State,
 };
-use crate::cluster::event::Op;
+use crate::cluster::event::{FailedStart, Op};
 use crate::cluster::trace::ServiceEvent;
 use warnings::Warnings;
 
@@ -29,6 +29,9 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 /// pause is much longer than the trouble before it.
 const PAUSE_MS: u32 = 5_000;
 const DOUBLINGS_MAX: u8 = 6;
+/// A start that has failed under an earlier agent.
+pub(super) const FORGOTTEN_START: Failure =
+    Failure { resource: 0, operation: Operation::Start, fault: Fault::Forgotten };
 
 /// This node's goal for a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -147,6 +150,8 @@ pub(super) struct Instance {
     is_forgotten: bool,
     /// A stray copy was stopped before. The script may be finding the daemon of another service.
     has_swept: bool,
+    /// Under this agent a start has succeeded, or an operator has run `service start`.
+    is_cleared: bool,
     duty: Duty,
     /// Never `Unknown`.
     state: State,
@@ -184,6 +189,7 @@ impl Instance {
             untried: spec.all(),
             is_forgotten: false,
             has_swept: false,
+            is_cleared: false,
             duty: Duty::Keep,
             state: State::Stopped,
             since_ms: 0,
@@ -231,6 +237,18 @@ impl Instance {
 
     pub fn supervised(&self) -> Supervised<'_> {
         Supervised { spec: &self.spec, is_starting: self.state == State::Starting, is_forgotten: self.is_forgotten }
+    }
+
+    pub fn failed_start(&self) -> Option<FailedStart> {
+        let start = FailedStart { service: self.spec.id, resources_digest: self.spec.resources_digest };
+        self.history.failed_start.map(|_| start)
+    }
+
+    /// Rule S12: the last start under an earlier agent has failed. The news may be outdated when it arrives.
+    pub fn recall_failed_start(&mut self, start: FailedStart) {
+        if start.resources_digest == self.spec.resources_digest && !self.is_cleared {
+            self.history.failed_start.get_or_insert(FORGOTTEN_START);
+        }
     }
 
     fn finding(&self) -> Option<Finding> {
@@ -386,6 +404,7 @@ impl Instance {
             // Only `service start` vouches for a node on which the start has failed. A thaw or a move is routine.
             let failed_start = if request.verb == Verb::Start { None } else { self.history.failed_start };
             (self.history, self.has_swept) = (History { failed_start, ..History::default() }, false);
+            self.is_cleared |= request.verb == Verb::Start;
             self.probes.restart();
             self.in_flight.take_if(|in_flight| in_flight.operation.only_reads());
             // The command reports only what is observed after its request.
@@ -499,6 +518,7 @@ impl Instance {
             _ if self.is_busy() => {}
             State::Starting if self.started == self.spec.all() => {
                 self.history.failed_start = None;
+                self.is_cleared = true;
                 self.enter(State::Running, cx, effects);
             }
             State::Stopping if self.stopping.restart_from.is_some_and(is_down_to) => {

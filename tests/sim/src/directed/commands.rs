@@ -396,6 +396,43 @@ pub(super) fn truth_failed_start_does_not_expire() {
     assert!(!is_told(&mut world));
 }
 
+/// TRUTH: without a quorum disk no view outlasts a stop of all nodes, so the standby itself remembers its failed start.
+pub(super) fn truth_failed_start_outlasts_the_view() {
+    let mut world = shipped(4, false, &[web(&[2, 4])]);
+    let is_told_after_a_boot = |world: &mut World| {
+        set(&[1, 2, 3, 4]).iter().for_each(|node| world.power_off(node));
+        wait(world, 40 * S);
+        set(&[1, 2, 3, 4]).iter().for_each(|node| world.power_on(node, 0));
+        wait(world, 90 * S);
+        world.troubles_after(node(1), 10 * S).contains(Trouble::Standby)
+    };
+    world.add_defect(Defect::Fails(Start), set(&[4]), DAEMON, 30 * S);
+    assert!(world.request_service(node(1), request(Verb::Move, 4)));
+    wait(&mut world, 90 * S);
+    assert!(is_told_after_a_boot(&mut world));
+    assert!(is_told_after_a_boot(&mut world));
+    // The operator clears the warning, or changes the service, before the standby has read its file.
+    let changes: [fn(&mut World); 2] = [
+        |world| command(world, Verb::Start, 0),
+        |world| {
+            let number = world.make_configuration(|settings| settings.services[0].resources_digest += 1);
+            (1..=4).for_each(|id| world.give_configuration(node(id), number));
+        },
+    ];
+    for change in changes {
+        let mut world = world.clone();
+        world.power_off(node(4));
+        wait(&mut world, 40 * S);
+        world.power_on(node(4), 0);
+        wait(&mut world, MS);
+        world.delay_system(node(4), 60 * S);
+        wait(&mut world, 30 * S);
+        change(&mut world);
+        wait(&mut world, 60 * S);
+        assert!(!is_told_after_a_boot(&mut world));
+    }
+}
+
 /// S3: a drain is taken back when the other nodes fail at the service, whichever way. One that has ended stands.
 pub(super) fn s3_drain_that_costs_a_service_is_taken_back() {
     let is_drained = |world: &World| led_by(world, node(1)).unwrap().directives.drained.contains(node(2));

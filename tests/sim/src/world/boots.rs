@@ -48,6 +48,7 @@ impl World {
         machine.well_since = self.now;
         machine.score = old.score;
         machine.wrong_disk.clone_from(&old.wrong_disk);
+        machine.failed_starts.clone_from(&old.failed_starts);
         machine.clock = Clock::new(self.now, uptime, rate);
         machine.boot_id = u128::from(self.rng.bits()) << 64 | u128::from(self.rng.bits()) | 1;
         machine.power = Power::On;

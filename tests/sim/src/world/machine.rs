@@ -7,7 +7,7 @@ use quorate::base::limits::DATA_DISKS_MAX;
 use quorate::base::service::Outcome;
 use quorate::base::trace::Ring;
 use quorate::base::{DiskSet, Incarnation, LockspaceError, LockspaceName, NodeId, Phase, Roster, Term, ViewId};
-use quorate::cluster::event::{Grade, Op, Reads, Score, System, Uplink};
+use quorate::cluster::event::{FailedStart, Grade, Op, Reads, Score, System, Uplink};
 use quorate::cluster::leaving::Leaving;
 use quorate::cluster::status::Status;
 use quorate::cluster::trace::Trace;
@@ -52,6 +52,7 @@ pub(super) enum Input {
     LockspaceGone(LockspaceName),
     LockspaceDone(Op, Result<(), LockspaceError>),
     System(System),
+    StartFailedBefore(FailedStart),
     ServiceRequest(ServiceRequest),
     ResourceDone(Op, Outcome),
 }
@@ -103,6 +104,8 @@ pub(super) struct Machine {
     pub volumes: Volumes,
     pub kernel: Kernel,
     pub host: Host,
+    /// The file of `Node::failed_starts`, which outlasts a boot.
+    pub failed_starts: Vec<FailedStart>,
     /// The state of the data disks' reads, as last reported to the core.
     pub reads: Reads,
     /// The disk that it takes for the first data disk, if that is another one.
@@ -213,6 +216,7 @@ impl Machine {
             volumes: Volumes::default(),
             kernel: Kernel::default(),
             host: Host::default(),
+            failed_starts: Vec::new(),
             todo: VecDeque::new(),
             inbox: VecDeque::new(),
             wake_at: Micros::MAX,

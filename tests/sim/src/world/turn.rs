@@ -117,6 +117,7 @@ impl World {
             Input::LockspaceGone(name) => Event::LockspaceGone(*name),
             Input::LockspaceDone(op, result) => Event::LockspaceDone { op: *op, result: *result },
             Input::System(system) => Event::System(*system),
+            Input::StartFailedBefore(start) => Event::StartFailedBefore(*start),
             Input::ServiceRequest(request) => Event::ServiceRequest(*request),
             Input::ResourceDone(op, outcome) => Event::ResourceDone { op: *op, outcome: *outcome },
         };

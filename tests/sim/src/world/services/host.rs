@@ -65,6 +65,8 @@ pub struct Host {
     pub(super) reboot_by: Option<Micros>,
     /// The state of the system that an agent was told last, and the number of that agent's start.
     reported: Option<(System, u32)>,
+    /// The number of the agent's start that has read the file of failed starts.
+    recalled_by: Option<u32>,
     pub(super) reasons: Reasons,
     /// The requests that were typed here since this node last started their service.
     pub(super) typed: Vec<ServiceRequest>,
@@ -225,6 +227,24 @@ impl World {
             && let Some(input) = self.next_system_state(node).or_else(|| self.next_result(node))
         {
             self.give(node, self.machines[node].boot, input);
+        }
+        self.record_failed_starts(node);
+    }
+
+    /// Nodes with an even id keep a file over a reboot. The others stand for images, which have no local disk.
+    fn record_failed_starts(&mut self, node: usize) {
+        let machine = &mut self.machines[node];
+        let has_files = node % 2 == 1 && machine.power == Power::On && self.now >= machine.host.up_at;
+        let Some(core) = machine.node.as_ref().filter(|core| has_files && core.service_overview().is_some()) else {
+            return;
+        };
+        let boot = machine.boot;
+        if machine.host.recalled_by.replace(boot) == Some(boot) {
+            machine.failed_starts = core.failed_starts().collect();
+            return;
+        }
+        for start in machine.failed_starts.clone() {
+            self.give(node, boot, Input::StartFailedBefore(start));
         }
     }
 
