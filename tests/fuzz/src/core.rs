@@ -213,13 +213,13 @@ fn service_event(input: &mut Input<'_>, driver: &mut Driver) {
             System::RootFails,
         ]))),
         1 => driver.step(Event::ServiceRequest(services::request(input))),
-        2 if input.below(4) == 0 => {
+        2 | 3 => driver.finish_resource(services::outcome(input)),
+        4 => {
             let service = services::request(input).service;
             let spec = driver.node.supervised().map(|it| it.spec).find(|spec| spec.id == service);
             let resources_digest = spec.map_or(0, |spec| spec.resources_digest);
             driver.step(Event::StartFailedBefore(FailedStart { service, resources_digest }));
         }
-        2..=4 => driver.finish_resource(services::outcome(input)),
         _ => {
             let followed = driver.node.service_overview().map(|overview| (overview.view.id, overview.plan));
             let (view, plan) = followed.unwrap_or((ViewId::ZERO, Default::default()));
