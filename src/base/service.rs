@@ -224,12 +224,19 @@ pub enum Fault {
     RootDisk,
     /// Only for a warning: a start has failed, of no known resource, before the node's agent was restarted.
     Forgotten,
+    /// Only for a start: the operating system has begun to shut down.
+    Shutdown,
 }
 
 impl Fault {
     /// True if a package manager has caused it, and nothing is wrong.
     pub const fn is_of_upgrade(self) -> bool {
         matches!(self, Fault::Upgrading | Fault::Upgraded)
+    }
+
+    /// True if an upgrade or a shutdown has caused it, and nothing needs a repair.
+    pub const fn is_routine(self) -> bool {
+        self.is_of_upgrade() || matches!(self, Fault::Shutdown)
     }
 
     /// True if a file system takes no writes.
@@ -252,7 +259,7 @@ pub struct Failure {
 impl Failure {
     /// Does this failure make the cluster less healthy?
     pub fn is_fault(self) -> bool {
-        self.operation != Operation::Probe && !self.fault.is_of_upgrade()
+        self.operation != Operation::Probe && !self.fault.is_routine()
     }
 }
 

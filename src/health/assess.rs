@@ -169,7 +169,7 @@ fn standbys(service: &ServiceStatus<'_>, emit: Emit<'_>) {
         // The configuration wants it so, or the node has a reason of its own.
         Some(Obstacle::NotListed | Obstacle::Apart(_) | Obstacle::NotMember) => None,
         Some(Obstacle::NoDisk(_)) => Some(BRIEF_MS),
-        Some(Obstacle::Failed(Failure { fault, .. })) if !fault.is_of_upgrade() => Some(BRIEF_MS),
+        Some(Obstacle::Failed(Failure { fault, .. })) if !fault.is_routine() => Some(BRIEF_MS),
         Some(_) => Some(PLANNED_MS),
     };
     let standbys = service.nodes_with(|_| true).without(service.holders());

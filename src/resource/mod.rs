@@ -32,7 +32,7 @@ use rustix::fs::Mode;
 use rustix::net::RecvFlags;
 use rustix::stdio::stdin;
 
-use crate::base::service::{Operation, Outcome};
+use crate::base::service::{Fault, Operation, Outcome};
 use crate::config::service::Kind;
 use crate::drv::os::process;
 use crate::drv::sys;
@@ -79,7 +79,12 @@ fn operate(resource: &dyn Resource, cx: &Context<'_>) {
             },
             result => result,
         },
-        Operation::Start => resource.start(cx).and_then(|()| check::await_pass(resource, cx)).map(|()| Outcome::Done),
+        Operation::Start => match resource.start(cx).and_then(|()| check::await_pass(resource, cx)) {
+            Ok(()) => Ok(Outcome::Done),
+            // systemd cancels and refuses starts, also those of a script. Rule V7 must still learn of an I/O error.
+            Err(fault) if !Outcome::Failed(fault).is_io_error() && unit::is_shutting_down(cx) => Err(Fault::Shutdown),
+            Err(fault) => Err(fault),
+        },
         Operation::Check => match resource.check(cx) {
             Ok(()) if cx.memory().error_mark => Ok(Outcome::DoneWithErrorMark),
             Ok(()) => check::run(cx),

@@ -28,6 +28,15 @@ pub fn has_systemd() -> bool {
     Path::new(BOOTED).exists()
 }
 
+/// True once systemd has begun a shutdown. The agent hears of that only when quorate-services.service has its turn.
+pub(super) fn is_shutting_down(cx: &Context<'_>) -> bool {
+    if !has_systemd() {
+        return false;
+    }
+    let shown = cx.query(cx.command("systemctl", &["--no-ask-password", "show", "--property=SystemState"]));
+    shown.is_ok_and(|shown| Properties(shown).get("SystemState") == "stopping")
+}
+
 /// Records that an agent has written its drop-ins. Its configuration may be newer than the file.
 pub fn take_over_guards() -> io::Result<()> {
     fs::create_dir_all(OWNED)
@@ -209,7 +218,8 @@ impl Unit<'_> {
     /// Stops the unit, and ends the processes that systemd has spared or given up on.
     fn stop_processes(&self, cx: &Context<'_>) -> Result<Properties, Fault> {
         // The job would be ordered after the stop of quorate-services.service, which waits for this operation.
-        let mode = if cx.task.shutting_down { "--job-mode=ignore-dependencies" } else { "--job-mode=replace" };
+        let would_deadlock = cx.task.shutting_down || is_shutting_down(cx);
+        let mode = if would_deadlock { "--job-mode=ignore-dependencies" } else { "--job-mode=replace" };
         let stopped = self.systemctl("stop", mode, cx);
         let unit = self.show(cx)?;
         if !unit.is_inactive() {

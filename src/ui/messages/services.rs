@@ -162,6 +162,7 @@ impl Display for Plain<Fault> {
             Fault::NotMounted => "not mounted",
             Fault::MountUnderWay => "not mounted yet",
             Fault::Upgrading => "stopped while packages are installed",
+            Fault::Shutdown => "the machine is shutting down",
             Fault::Upgraded => "upgraded by a package",
         })
     }
@@ -198,6 +199,7 @@ pub fn remedy(snapshot: &Snapshot<'_>, id: ServiceId, failure: Failure) -> &'sta
         (Fault::MountUnderWay, _) => "`status` there shows what the mount waits for",
         (Fault::Inactive, _) => "start and enable it there",
         (Fault::Upgrading, _) => "it is started when they are, or after two minutes",
+        (Fault::Shutdown, _) => "nothing needs a fix",
         (Fault::Upgraded, _) => "it is restarted for that",
     }
 }

@@ -1,7 +1,9 @@
 //! systemd units. A script stands in for systemctl, with real processes and cgroups; the VMs have the real one.
 
 use quorate::agent::services::Resources;
-use quorate::base::service::Fault::{Busy, Errno, Exit, Inactive, Misconfigured, NotInstalled, NotRunning, Upgrading};
+use quorate::base::service::Fault::{
+    Busy, Errno, Exit, Inactive, Misconfigured, NotInstalled, NotRunning, Shutdown, Upgrading,
+};
 use quorate::base::service::Operation::{Check, Probe, Start, Stop};
 use quorate::base::service::Outcome::{Done, Failed, Found, Warning};
 use quorate::cluster::services::Supervised;
@@ -84,7 +86,7 @@ fn a_unit_may_start_only_between_its_start_and_its_stop() {
         assert!(rig.expect(Check, Failed(NotRunning)).starts_with("web.service is deactivating"));
         sh("rm /run/calls");
         rig.expect(Stop, Failed(Busy));
-        assert!(read("/run/calls").starts_with("stop barred --job-mode=replace"));
+        assert!(read("/run/calls").contains("stop barred --job-mode=replace"));
         sh("rm /run/web.service.after /run/calls");
         rig.task.shutting_down = true;
         rig.expect(Stop, Done);
@@ -94,6 +96,22 @@ fn a_unit_may_start_only_between_its_start_and_its_stop() {
         for (state, fault) in [("not-found", NotInstalled), ("masked", Misconfigured)] {
             sh(&format!("echo LoadState={state} >/run/web.service.more"));
             rig.expect(Probe, Failed(fault));
+        }
+    });
+}
+
+#[test]
+fn a_shutdown_counts_before_the_agent_has_heard_of_it() {
+    isolated(|| {
+        let rig = web();
+        sh("echo ActiveState=inactive >/run/web.service.more");
+        for (state, fault, mode) in [("running", NotRunning, "replace"), ("stopping", Shutdown, "ignore-dependencies")]
+        {
+            // The properties of systemd itself are those of a unit without a name.
+            sh(&format!("echo SystemState={state} >/run/.more; : >/run/calls"));
+            rig.expect(Start, Failed(fault));
+            rig.expect(Stop, Done);
+            assert!(read("/run/calls").contains(&format!("stop barred --job-mode={mode}")));
         }
     });
 }

@@ -315,7 +315,7 @@ impl Instance {
         effects: &mut dyn Effects,
     ) {
         self.history.give_ups = self.history.give_ups.saturating_add(1);
-        if failure.operation == Operation::Start {
+        if failure.operation == Operation::Start && failure.is_fault() {
             self.history.failed_start = Some(failure);
         }
         let is_leaving = self.state == State::Stopping && self.stopping.restart_from.is_none();
@@ -324,7 +324,9 @@ impl Instance {
             return self.stop(Some(failure.resource), cx, effects);
         }
         self.history.pause = Some((failure, u64::MAX));
-        effects.log(ServiceEvent::GaveUp(self.spec.id, self.history.pause_ms()));
+        if failure.is_fault() {
+            effects.log(ServiceEvent::GaveUp(self.spec.id, self.history.pause_ms()));
+        }
         let keeps_some = stays && self.held.first() < Some(failure.resource.into());
         self.stop(keeps_some.then_some(failure.resource), cx, effects);
     }

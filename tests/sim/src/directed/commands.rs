@@ -433,6 +433,21 @@ pub(super) fn truth_failed_start_outlasts_the_view() {
     }
 }
 
+/// TRUTH: a start that a shutdown has cancelled says nothing about its node.
+pub(super) fn truth_shutdown_fails_no_start() {
+    let mut world = shipped(4, false, &[web(&[2, 4])]);
+    world.add_defect(Defect::Hangs(Start), set(&[4]), DAEMON, 20 * S);
+    assert!(world.request_service(node(1), request(Verb::Move, 4)));
+    wait(&mut world, 2 * S);
+    world.shut_down_within(node(4), 30 * S);
+    wait(&mut world, 40 * S);
+    world.power_on(node(4), 0);
+    wait(&mut world, 60 * S);
+    assert!(world.all_in(set(&[1, 2, 3, 4])));
+    let troubles = world.troubles_after(node(1), 10 * S);
+    assert!(!troubles.contains(Trouble::Standby) && !troubles.contains(Trouble::ServiceFault));
+}
+
 /// S3: a drain is taken back when the other nodes fail at the service, whichever way. One that has ended stands.
 pub(super) fn s3_drain_that_costs_a_service_is_taken_back() {
     let is_drained = |world: &World| led_by(world, node(1)).unwrap().directives.drained.contains(node(2));

@@ -129,6 +129,12 @@ impl World {
         self.machines[node.index()].host.shutting_down = true;
     }
 
+    /// A shutdown that cannot be called off. The machine goes down when its services have stopped, or after this time.
+    pub fn shut_down_within(&mut self, node: NodeId, limit: Micros) {
+        self.shut_down(node);
+        self.machines[node.index()].host.reboot_by.get_or_insert(self.now + limit);
+    }
+
     /// The node's services may run again, as after a leave that was called off.
     pub fn call_off_shutdown(&mut self, node: NodeId) {
         let host = &mut self.machines[node.index()].host;
@@ -354,11 +360,13 @@ impl World {
         let (disk, dead_stop) = (&self.disks[index], self.options.dead_stop);
         let path = &disk.paths[node];
         let is_dead = !endpoint && (path.unplugged || path.hung_until > self.now);
-        let is_forgotten = || job.resource % 4 == 2 && self.supervised(node, job).is_some_and(|it| it.is_forgotten);
+        let is_daemon = job.resource % 4 == 2;
+        let is_forgotten = || is_daemon && self.supervised(node, job).is_some_and(|it| it.is_forgotten);
         let is_fresh = self.now < self.machines[node].host.up_at + MOUNT_UNDER_WAY;
         let fault = match job.operation {
             // Operators forget only a daemon that has ended.
             Stop if is_forgotten() => return Some(Outcome::Done),
+            Start if is_daemon && self.machines[node].host.reboot_by.is_some() => Fault::Shutdown,
             Start if has(Defect::NeedsRepair) => return None,
             operation if has(Defect::Hangs(operation)) => return None,
             operation if has(Defect::Fails(operation)) => Fault::Exit(1),

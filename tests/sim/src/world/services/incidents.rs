@@ -162,8 +162,7 @@ impl World {
             Incident::StartByHand => self.start_by_hand(node, resource),
             Incident::Shutdown if self.now + SHUTDOWN + S < self.options.faults_for => {
                 self.count_service("shutdowns");
-                self.shut_down(node);
-                self.machines[node.index()].host.reboot_by.get_or_insert(self.now + SHUTDOWN);
+                self.shut_down_within(node, SHUTDOWN);
             }
             Incident::Shutdown => {}
             Incident::Request(verb) => self.type_request(node, verb, service, other),
