@@ -222,7 +222,7 @@ pub enum Fault {
     NoJournal,
     /// The node cannot read its own root disk. This is the fault of no particular resource.
     RootDisk,
-    /// Only for a warning: a start has failed, of no known resource, before the node's agent was restarted.
+    /// Only for a warning: a start has failed, of no known resource, under an earlier agent or definition.
     Forgotten,
     /// Only for a start: the operating system has begun to shut down.
     Shutdown,

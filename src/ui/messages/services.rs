@@ -146,7 +146,7 @@ impl Display for Plain<Fault> {
             Fault::TooSmall => "the device is too small",
             Fault::NoJournal => "no journal",
             Fault::RootDisk => "its root disk fails",
-            Fault::Forgotten => "before a restart of the agent",
+            Fault::Forgotten => "at an earlier start",
             Fault::WriteHangs => "a test write hangs",
             Fault::Errno(errno) | Fault::WriteFailed(errno) => return Plain(Errno(errno.into())).fmt(f),
             Fault::NotRunning | Fault::Inactive => "not active",

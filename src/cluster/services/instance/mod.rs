@@ -29,7 +29,7 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 /// pause is much longer than the trouble before it.
 const PAUSE_MS: u32 = 5_000;
 const DOUBLINGS_MAX: u8 = 6;
-/// A start that has failed under an earlier agent.
+/// A start that has failed under an earlier agent or definition.
 pub(super) const FORGOTTEN_START: Failure =
     Failure { resource: 0, operation: Operation::Start, fault: Fault::Forgotten };
 
@@ -212,7 +212,12 @@ impl Instance {
     pub fn redefine(&mut self, spec: &ServiceSpec) {
         let own = self.spec.all().without(self.gained);
         let gained = spec.those(|new| own.iter().all(|index| self.spec.resources[index].digest != new.digest));
+        // Rule S12: if the old definition has run somewhere, this node was to blame, and is not repaired by a change.
+        let stays_suspect = self.history.failed_start.is_some() && self.untried.is_empty();
         *self = Instance { gained, was_here: self.was_here, stopped_here: self.stopped_here, ..Instance::new(spec) };
+        if stays_suspect {
+            self.history.failed_start = Some(FORGOTTEN_START);
+        }
     }
 
     /// Takes a definition with the same resources. A new `check` is tried at once.

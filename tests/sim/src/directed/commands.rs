@@ -399,6 +399,13 @@ pub(super) fn truth_failed_start_does_not_expire() {
 /// TRUTH: without a quorum disk no view outlasts a stop of all nodes, so the standby itself remembers its failed start.
 pub(super) fn truth_failed_start_outlasts_the_view() {
     let mut world = shipped(4, false, &[web(&[2, 4])]);
+    let change_resources = |world: &mut World| {
+        let number = world.make_configuration(|settings| settings.services[0].resources_digest += 1);
+        for id in 1..=4 {
+            world.give_configuration(node(id), number);
+            world.make_image(node(id), number);
+        }
+    };
     let is_told_after_a_boot = |world: &mut World| {
         set(&[1, 2, 3, 4]).iter().for_each(|node| world.power_off(node));
         wait(world, 40 * S);
@@ -411,14 +418,12 @@ pub(super) fn truth_failed_start_outlasts_the_view() {
     wait(&mut world, 90 * S);
     assert!(is_told_after_a_boot(&mut world));
     assert!(is_told_after_a_boot(&mut world));
+    let mut changed = world.clone();
+    change_resources(&mut changed);
+    wait(&mut changed, 30 * S);
+    assert!(is_told_after_a_boot(&mut changed));
     // The operator clears the warning, or changes the service, before the standby has read its file.
-    let changes: [fn(&mut World); 2] = [
-        |world| command(world, Verb::Start, 0),
-        |world| {
-            let number = world.make_configuration(|settings| settings.services[0].resources_digest += 1);
-            (1..=4).for_each(|id| world.give_configuration(node(id), number));
-        },
-    ];
+    let changes: [fn(&mut World); 2] = [|world| command(world, Verb::Start, 0), change_resources];
     for change in changes {
         let mut world = world.clone();
         world.power_off(node(4));
