@@ -107,7 +107,7 @@ impl History {
 
     /// An old failure bars no fail-over to this node. One give-up stays, to bar a fail-back.
     fn let_failure_age(&mut self) {
-        *self = History { last: None, give_ups: self.give_ups.min(1), doublings: 0, ..*self };
+        *self = History { last: None, restarts: 0, give_ups: self.give_ups.min(1), doublings: 0, ..*self };
     }
 
     fn end_pause_if_due(&mut self, now_ms: u64) {

@@ -263,13 +263,16 @@ impl Instance {
             effects.log(ServiceEvent::Failed(self.spec.id, cx.me, failure));
         }
         let is_required = self.spec.requirements().contains(failure.resource.into());
+        let has_worked = !self.unverified.contains(failure.resource.into());
         // A service may do without a unit that it requires, so that is no reason to call it down.
         if !is_required {
             self.unverified.set(failure.resource.into(), true);
         }
         let history = &mut self.history;
         history.last = Some(failure);
-        if cx.now_ms >= history.window_end_ms {
+        // Otherwise a daemon that starts slowly and never works would be restarted here for ever.
+        let may_count_anew = has_worked || history.restarts == 0;
+        if cx.now_ms >= history.window_end_ms && may_count_anew {
             (history.restarts, history.window_end_ms) = (0, cx.now_ms + u64::from(self.spec.restart_window_ms));
         }
         match failure.operation {

@@ -453,6 +453,17 @@ pub(super) fn truth_shutdown_fails_no_start() {
     assert!(!troubles.contains(Trouble::Standby) && !troubles.contains(Trouble::ServiceFault));
 }
 
+/// PLACE: restarts that never bring the service back add up, even if they take longer than the window (seed 9400023).
+pub(super) fn place_slow_crash_loop_fails_over() {
+    let mut world = shipped(2, true, &[ServiceSpec { restarts: 3, restart_window_ms: 5_000, ..web(&[2, 1]) }]);
+    world.add_defect(Defect::Crashes, set(&[2]), DAEMON, FOREVER);
+    world.add_defect(Defect::Slow, set(&[2]), DAEMON, FOREVER);
+    let restart = request(Verb::Restart, 0);
+    assert!(world.request_service(node(1), restart));
+    world.run_until(200 * S, |world| world.answer_to(node(1), restart) == Some(Progress::Done));
+    assert_eq!(world.answer_to(node(1), restart), Some(Progress::Done));
+}
+
 /// S3: a drain is taken back when the other nodes fail at the service, whichever way. One that has ended stands.
 pub(super) fn s3_drain_that_costs_a_service_is_taken_back() {
     let is_drained = |world: &World| led_by(world, node(1)).unwrap().directives.drained.contains(node(2));
