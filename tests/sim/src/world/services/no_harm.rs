@@ -139,6 +139,11 @@ impl World {
         if fault.is_latent() && !returns {
             preview.down = ServiceSet::ALL;
         }
+        // With one node off and one cut off, no side may have had quorum. The boot then allows the fence that was due.
+        if matches!(command, Command::Boot(_)) && fault.is_of_network() {
+            let is_quorate = |world: &World| world.settings.nodes.iter().any(|node| world.has_quorum(node));
+            preview.names_a_fence = is_quorate(&self) && !is_quorate(&control);
+        }
         if let Some(harm) = self.harm_beside(&control, preview).or(paged) {
             self.checker.fail("HARM", self.now, format!("{harm}, after {command:?} beside {fault:?}"));
         }
