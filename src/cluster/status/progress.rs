@@ -127,7 +127,9 @@ pub fn of_drain(drain: bool, node: NodeId, service: &ServiceStatus<'_>) -> Progr
         return if stays { Failed } else { Waiting };
     }
     if drain && service.report(node).is_displaced {
-        let is_held_up = stays_stuck(service) || service.report(node).obstacle.is_some();
+        // Rule V7: trouble on the drained node keeps the service from the others only if that node is tainted.
+        let report = service.report(node);
+        let is_held_up = stays_stuck(service) || (report.tainted && report.obstacle.is_some());
         return if is_held_up { Failed } else { Waiting };
     }
     let is_starting = is_in_progress(service, Condition::Starting) && !is_frozen;

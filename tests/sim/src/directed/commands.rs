@@ -464,6 +464,18 @@ pub(super) fn place_slow_crash_loop_fails_over() {
     assert_eq!(world.answer_to(node(1), restart), Some(Progress::Done));
 }
 
+/// TRUTH: a drain does not fail because its node loses a disk after the service has left.
+pub(super) fn truth_drain_outlasts_the_disk_of_its_node() {
+    let mut world = running(&[web(&[2, 3])]);
+    world.add_defect(Defect::Slow, set(&[3]), DAEMON, FOREVER);
+    command(&mut world, Verb::Drain, 2);
+    reach(&mut world, "the start begins", |world| world.holders_of(MOUNT) == set(&[3]));
+    world.unplug_disk(node(2), 0, true);
+    let answer = |world: &World| world.answer_to(node(1), request(Verb::Drain, 2));
+    world.run_until_exactly(60 * S, |world| answer(world) != Some(Progress::Waiting));
+    assert_eq!(answer(&world), Some(Progress::Done));
+}
+
 /// S3: a drain is taken back when the other nodes fail at the service, whichever way. One that has ended stands.
 pub(super) fn s3_drain_that_costs_a_service_is_taken_back() {
     let is_drained = |world: &World| led_by(world, node(1)).unwrap().directives.drained.contains(node(2));
