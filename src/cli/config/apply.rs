@@ -276,6 +276,11 @@ impl Apply {
                 ));
             }
             if now >= until {
+                let status: ConfigStatus = Client::new(self.socket.as_deref()).report()?;
+                if status.active.version == config.version {
+                    print_error("Gave up waiting. The configuration is active; the lines above say what is still due.");
+                    return Ok(Exit::Timeout);
+                }
                 print_error(
                     "Gave up waiting. The change stays pending until it can become active, or you apply another one. \
                      Until then, no node can begin to use a data disk that this one removes. \
