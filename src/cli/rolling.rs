@@ -356,7 +356,9 @@ impl<'a> Round<'a> {
 
 /// The answer of a node's agent. These commands print it even if their exit code says that there is no quorum.
 fn ask<T: DeserializeOwned>(machine: &Machine, command: &str) -> Result<T, String> {
-    let text = block_on(machine.run(&format!("quorate {command} --json || [ $? = 1 ]"), ANSWER_S));
+    // Without an answer the script fails, and so passes on the command's own complaint.
+    let script = format!(r#"json=$(quorate {command} --json) || [ $? = 1 ] && [ -n "$json" ] && printf %s "$json""#);
+    let text = block_on(machine.run(&script, ANSWER_S));
     let answer = text.and_then(|text| serde_json::from_str(&text).map_err(|why| why.to_string()));
     answer.map_err(|why| format!("`quorate {command}` has failed on {}: {why}", machine.name()))
 }
