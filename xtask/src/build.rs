@@ -81,6 +81,11 @@ pub fn binary() -> Result<PathBuf> {
     static_program("quorate", "quorate")
 }
 
+/// Builds a static binary with other bytes from the same sources, for tests of an upgrade.
+pub fn second_binary() -> Result<PathBuf> {
+    static_program_with("second", "quorate", "quorate")
+}
+
 /// Builds a simulator, with optimisation and assertions, as a command.
 pub fn simulator(name: &str) -> Result<Command> {
     process::run(&mut cargo(&["build", "--quiet", "--profile", "sim", "--package", name]))?;
@@ -106,8 +111,11 @@ pub fn locker() -> Result<PathBuf> {
 }
 
 fn static_program(package: &str, name: &str) -> Result<PathBuf> {
-    let (profile, more) =
-        if IS_QUICK.load(Ordering::Relaxed) { ("quick", Some(QUICK_FLAG)) } else { ("release", None) };
+    static_program_with(if IS_QUICK.load(Ordering::Relaxed) { "quick" } else { "release" }, package, name)
+}
+
+fn static_program_with(profile: &str, package: &str, name: &str) -> Result<PathBuf> {
+    let more = (profile == "quick").then_some(QUICK_FLAG);
     // An explicit --target keeps the flags away from build scripts and from plain `cargo test`, whose
     // artifacts lie elsewhere; the same flags in .cargo/config.toml would reach those, too.
     let args =

@@ -89,9 +89,10 @@ reached() {
 	! grep -qE '^(Plan:|Installs)' /run/reached
 }
 
-# Makes /run/next.deb, which is the package with the next version in its binary and its description.
+# Makes /run/next.deb, which is the package with the second build, and with the next version.
 next_package() {
 	dpkg-deb -R /opt/*.deb /run/next
+	cp /opt/second-build /run/next/usr/sbin/quorate
 	sed -i 's/0\.2\.0\([-~]dev\)/0.2.1\1/g' /run/next/DEBIAN/control /run/next/usr/sbin/quorate
 	dpkg-deb -Znone -b /run/next /run/next.deb
 }

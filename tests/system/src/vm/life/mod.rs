@@ -5,6 +5,7 @@ use fs_err as fs;
 use quorate_lab::story::Story;
 use quorate_lab::vm::distro::Tree;
 use quorate_lab::vm::lab::{Lab, LabOptions};
+use xtask::build;
 use xtask::paths::RunDir;
 
 use super::formed::{DISK_BYTES, PACKAGES};
@@ -17,6 +18,7 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
         let tree = Tree::with_second_shell(&run.suite, "formed", &stock(PACKAGES), &files)?;
         tree.add_file("tmp/quorate.deb", 0o644, fs::read(&package)?)?;
         tree.add_file("usr/local/sbin/life", 0o755, include_str!("life.sh"))?;
+        tree.add_file("opt/second-build", 0o755, fs::read(build::second_binary()?)?)?;
         tree.run(include_str!("../formed/form.sh"))?;
         into_disk(tree, &package, &files)
     })?);
