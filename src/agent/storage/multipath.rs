@@ -38,6 +38,8 @@ struct Map {
     threads: [Option<PathThread>; PATHS_MAX],
     /// The first session of each login to LIO (`PathName::lio_login`).
     logins: Vec<(String, String)>,
+    /// The map's own device, from the time that it had a path.
+    device: Option<PathName>,
 }
 
 struct PathThread {
@@ -148,7 +150,7 @@ impl Multipath {
         match multipath::check_map(&device) {
             Ok(wwid) => {
                 let paths = Paths::new(self.timeout_ms, self.registered);
-                Some(Box::new(Map { wwid, paths, threads: Default::default(), logins: Vec::new() }))
+                Some(Box::new(Map::new(wwid, paths)))
             }
             Err(why) => {
                 if why != self.refusal {
@@ -162,6 +164,10 @@ impl Multipath {
 }
 
 impl Map {
+    fn new(wwid: String, paths: Paths) -> Map {
+        Map { wwid, paths, threads: Default::default(), logins: Vec::new(), device: None }
+    }
+
     /// Starts the thread of a new path, which passes its jobs to `run`. Without one, the udev rule keeps the path out
     /// of the map.
     fn add(
@@ -191,14 +197,15 @@ impl Map {
 
     /// Asks the kernel too, since a path can leave the map after its `Offer`, as by `multipathd del path`.
     fn count_paths_in_use(&mut self) -> u8 {
-        let is_mapped = self.threads.each_ref().map(|thread| thread.as_ref().is_some_and(|it| it.name.is_mapped()));
-        // A map that has been flushed, as for the removal of its disk, lacks no path.
-        let has_map = is_mapped.contains(&true);
+        // A map that has been flushed, as for the removal of its disk, lacks no path. A map in use outlasts its paths.
+        if !self.device.as_ref().is_some_and(PathName::exists) {
+            self.device = self.threads.iter().flatten().find_map(|thread| thread.name.map());
+        }
         let mut in_use = 0;
         for (index, thread) in self.threads.iter_mut().enumerate() {
             let Some(thread) = thread else { continue };
             let is_offered = self.paths.path(index).is_some_and(Path::carries_writes);
-            thread.has_left_map = is_offered && has_map && !is_mapped[index];
+            thread.has_left_map = is_offered && self.device.is_some() && !thread.name.is_mapped();
             in_use += u8::from(is_offered && !thread.has_left_map);
         }
         in_use
@@ -296,7 +303,9 @@ mod tests {
     fn a_path_that_has_left_the_map_is_not_in_use() {
         let root = std::env::temp_dir().join(format!("quorate-left-map-{}", std::process::id()));
         let paths = Paths::new(600_000, Some((PrKey(1), true)));
-        let mut map = Map { wwid: "naa.61".into(), paths, threads: Default::default(), logins: Vec::new() };
+        let mut map = Map::new("naa.61".into(), paths);
+        std::fs::create_dir_all(root.join("dm-0")).unwrap();
+        std::fs::write(root.join("dm-0/diskseq"), "2").unwrap();
         for name in ["sda", "sdb"] {
             std::fs::create_dir_all(root.join(name).join("holders/dm-0")).unwrap();
             std::fs::write(root.join(name).join("diskseq"), "1").unwrap();
@@ -310,6 +319,8 @@ mod tests {
         std::fs::remove_dir(root.join("sdb/holders/dm-0")).unwrap();
         assert_eq!(map.count_paths_in_use(), 1);
         std::fs::remove_dir(root.join("sda/holders/dm-0")).unwrap();
+        assert_eq!(map.count_paths_in_use(), 0);
+        std::fs::remove_dir_all(root.join("dm-0")).unwrap();
         assert_eq!(map.count_paths_in_use(), 2, "a map that was flushed raises no alarm");
         std::fs::remove_dir_all(&root).unwrap();
     }
@@ -320,7 +331,7 @@ mod tests {
         std::fs::create_dir_all(&dir).unwrap();
         std::fs::write(dir.join("diskseq"), "1").unwrap();
         let paths = Paths::new(600_000, None);
-        let mut map = Map { wwid: "naa.61".into(), paths, threads: Default::default(), logins: Vec::new() };
+        let mut map = Map::new("naa.61".into(), paths);
         let (emit, jobs) = std::sync::mpsc::channel();
         for session in ["first", "second"] {
             // A fake path that takes every job.

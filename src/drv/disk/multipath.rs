@@ -99,7 +99,7 @@ pub(super) fn is_unique(wwid: &str) -> bool {
     (wwid.starts_with("naa.") || wwid.starts_with("eui.")) && !wwid.contains('/')
 }
 
-/// Identifies a path device. The kernel reuses names, but not sequence numbers.
+/// Identifies a path device, or the device of its map. The kernel reuses names, but not sequence numbers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PathName {
     dir: PathBuf,
@@ -126,17 +126,28 @@ impl PathName {
         PathName::of(self.dir.clone()).as_ref() == Some(self)
     }
 
-    /// Does a map have the device? This follows each command, so it lists the directory without `lock_listing`.
+    /// Does a map have the device?
     pub fn is_mapped(&self) -> bool {
-        let Ok(holders) = File::open(self.dir.join("holders")) else { return false };
+        self.holder().is_some()
+    }
+
+    /// The device of the map that has this device.
+    pub fn map(&self) -> Option<PathName> {
+        PathName::of(self.holder()?)
+    }
+
+    /// The map's directory in sysfs. This follows each command, so it lists the directory without `lock_listing`.
+    fn holder(&self) -> Option<PathBuf> {
+        let holders = File::open(self.dir.join("holders")).ok()?;
         let mut buffer = [MaybeUninit::uninit(); 512];
         let mut entries = RawDir::new(holders, &mut buffer);
         while let Some(Ok(entry)) = entries.next() {
-            if !entry.file_name().to_bytes().starts_with(b".") {
-                return true;
+            let name = entry.file_name().to_str().ok()?;
+            if !name.starts_with('.') {
+                return Some(self.dir.with_file_name(name));
             }
         }
-        false
+        None
     }
 
     /// For an iSCSI path to LIO: the names by which LIO grants access, and the name of the session.
