@@ -128,6 +128,11 @@ impl Status {
         if !self.flags.contains(NodeFlags::HAS_LOCKSPACES) || self.active_disks().any(|disk| !disk.usable) {
             return NodeSet::EMPTY;
         }
+        self.blocking()
+    }
+
+    /// The members with a file system on a disk that has stalled for them. Unless that ends, they are evicted.
+    pub fn blocking(&self) -> NodeSet {
         self.nodes_with(|node| node.member && node.alive && node.disks.is_blocking)
     }
 

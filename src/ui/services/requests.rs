@@ -133,10 +133,16 @@ pub fn consequences(command: &ServiceCommand, snapshot: &Snapshot<'_>, f: &mut F
     }
 }
 
-/// Adds a line if the node that is to start the service has a warning.
+/// Adds a line for each reason to doubt the node that is to start the service.
 fn warn_of(row: &Row<'_>, node: Option<NodeId>, f: &mut Formatter<'_>) -> fmt::Result {
-    match node.and_then(|node| Some((row.snapshot.name(node), notes::standby_warning(row, node)?))) {
-        Some((node, warning)) => write!(f, "\nWarning for {} on {node}: {warning}.", row.name()),
+    let Some(node) = node else { return Ok(()) };
+    let (service, name) = (row.name(), row.snapshot.name(node));
+    // The service itself may not need that disk, so nothing keeps it from this node.
+    if row.snapshot.status.blocking().contains(node) {
+        write!(f, "\nDANGER: {name} has lost a data disk, and is about to be evicted. {service} may then STAY DOWN.")?;
+    }
+    match notes::standby_warning(row, node) {
+        Some(warning) => write!(f, "\nWarning for {service} on {name}: {warning}."),
         None => Ok(()),
     }
 }

@@ -203,6 +203,11 @@ fn every_situation_is_explained() {
             |w| w.and(|w| w.report(2).warning = Some(TOO_SMALL)),
             &["may service move web", "may service move web 3", "may service restart web", "may drain", "may leave"],
         ),
+        (
+            "a standby has lost the disk of a file system",
+            |w| w.and(|w| w.status.nodes[1].disks.is_blocking = true),
+            &["may service move web", "may service move web 3", "may drain", "may leave"],
+        ),
         ("a member still probes", |w| w.is(1, State::Stopped).is(4, State::Unknown), &[]),
         ("moved", |w| w.agreed(Verb::Move, Some(1)), &[]),
         ("stopped", |w| w.is(1, State::Stopped).agreed(Verb::Stop, None), &[]),

@@ -295,7 +295,7 @@ impl World {
         };
         for service in ServiceStatus::all(&status, &overview) {
             let is_held = service.holders().contains(node);
-            let has_no_heir = is_held && service.next().is_none();
+            let has_no_heir = is_held && service.next().is_none_or(|heir| status.blocking().contains(heir));
             preview.down.set(service.index(), has_no_heir || service.loses_last_place_with(node));
             preview.names_a_fence |= is_held && service.tainted().contains(node);
         }
