@@ -112,6 +112,8 @@ pub struct Counters {
     pub registrations_renewed: u64,
     /// Preemptions that nodes recorded.
     pub preempts: u64,
+    /// Alarms for a disk that has lost its reservation.
+    pub reservation_alarms: u64,
     /// Keys that targets removed.
     pub keys_removed: u64,
     /// Gates opened.
@@ -184,6 +186,7 @@ impl Counters {
             (&mut self.early_registers, other.early_registers),
             (&mut self.registrations_renewed, other.registrations_renewed),
             (&mut self.preempts, other.preempts),
+            (&mut self.reservation_alarms, other.reservation_alarms),
             (&mut self.keys_removed, other.keys_removed),
             (&mut self.gates, other.gates),
             (&mut self.views_committed, other.views_committed),

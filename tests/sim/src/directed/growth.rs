@@ -242,6 +242,26 @@ pub(super) fn g2_keys_go_from_all_paths() {
     }
 }
 
+/// The holder takes its key back while a slower member still reads the disk.
+pub(super) fn g2_removal_raises_no_alarm() {
+    let (healthy, leader, others) = all_in(with_a_spare(2));
+    let mut races = 0;
+    // The read that is held may be one of the other disk.
+    for (slow, lead) in others.into_iter().flat_map(|slow| (0..10).map(move |lead| (slow, lead * S))) {
+        let mut world = healthy.clone();
+        wait(&mut world, lead);
+        world.hold(slow, |command| *command == PrCommand::ReadReservation);
+        reach(&mut world, "a read is held", |world| world.holds_some(slow));
+        world.apply_disks(leader, &[0]);
+        wait(&mut world, 3 * S);
+        races += u32::from(world.holder(1).is_none() && world.keys(1).len() == 1);
+        world.release_held(slow);
+        reach(&mut world, "the disk is free", |world| world.keys(1).is_empty());
+        assert_eq!(world.counters.reservation_alarms, 0);
+    }
+    assert!(races > 0, "the holder has never overtaken a read");
+}
+
 /// The target refuses the UNREGISTER of a new session, for ever.
 pub(super) fn g2_key_of_an_old_session_is_left_behind() {
     let (mut world, leader, others) = all_in(with_a_spare(2));

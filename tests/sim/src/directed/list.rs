@@ -421,6 +421,7 @@ macro_rules! each_directed_scenario {
             g2_keys_go_from_all_paths,
             g2_key_of_an_old_session_is_left_behind,
             g2_removal_is_over_where_the_key_is_lost,
+            g2_removal_raises_no_alarm,
             g2_an_active_disk_has_to_stay,
             g2_reservation_outlasts_a_fenced_machine,
             g2_withdrawn_disk_renews_no_lease,

@@ -216,6 +216,7 @@ impl World {
                 }
                 Trace::FencingBlocker(blocker) => self.check_blocker(node, blocker),
                 Trace::Preempted { .. } => self.counters.preempts += 1,
+                Trace::ReservationLost { .. } => self.counters.reservation_alarms += 1,
                 Trace::Service(ServiceEvent::Amended(amendment)) => self.check_amendment(node, amendment),
                 _ => {}
             }

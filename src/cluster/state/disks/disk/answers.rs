@@ -14,6 +14,7 @@ use super::{Consequence, DataDisk, DiskContext, FOREIGN_MAX, Registration};
 use crate::base::limits::{KEYS_MAX, REGISTRANTS_MAX};
 use crate::base::{Incarnation, PrKey};
 use crate::cluster::event::{Op, SelfFence, TargetRefusal};
+use crate::cluster::status::DiskRole;
 use crate::cluster::step::Step;
 use crate::cluster::trace::Trace;
 use crate::scsi::{PrCommand, PrError, PrReply, Registrant, TYPE_WERO};
@@ -269,6 +270,8 @@ impl DataDisk {
                 self.own.registration = Registration::Verified;
                 return Consequence::Registered;
             }
+            // The reservation of a removed disk goes with the key of its holder.
+            Registration::Verified if self.role == DiskRole::Removed => {}
             Registration::Verified if !held && holder.is_none() && self.keys.contains(&context.own.key()) => {
                 step.trace(Trace::ReservationLost { disk: self.index });
             }
