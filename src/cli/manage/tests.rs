@@ -156,6 +156,49 @@ fn each_layer_grows_only_after_all_nodes_agree_on_the_one_below() {
     refused(world(0, "", "").grow(&[], Some(6_000_000_000)), "cannot shrink");
 }
 
+/// Stand-ins that keep the size of each layer in a file. Like the real programs, they fail if they find nothing to do.
+const GROWING: &str = r#"set -e
+blockdev() { :; }; pvscan() { :; }; vgimportdevices() { :; }; lvchange() { :; }; df() { :; }
+pvresize() { [ ! -e rescanned ] || echo 9000000000 >group; }
+lvs() { cat volume; }
+vgs() { echo $(($(cat group) - $(cat volume))); }
+lvextend() {
+    case $1 in --size) bytes=${2%b} ;; *) bytes=$(cat group) ;; esac
+    [ $bytes -gt $(cat volume) ] && [ $bytes -le $(cat group) ] && echo $bytes >volume
+}
+gfs2_grow() {
+    ! cmp -s volume gfs2 || { echo 'The device has grown by less than one resource group.'; return 1; }
+    cp volume gfs2
+}
+"#;
+
+#[test]
+fn a_growth_that_is_interrupted_after_any_step_is_finished_by_the_next() {
+    let directory = std::env::temp_dir().join(format!("quorate-growth-{}", std::process::id()));
+    let size_of = |layer: &str| std::fs::read_to_string(directory.join(layer)).unwrap().trim().to_owned();
+    let grow = |bytes, steps| {
+        let facts = format!("logical-volume shared storage {} all-nodes,made-by-quorate", size_of("volume"));
+        let plan = world(0, &facts, "").grow(&[], bytes).unwrap();
+        for (_, command) in plan.steps.iter().take(steps).flat_map(|step| &step.commands) {
+            let script = [GROWING, &command.replace("/sys/block/sdb/device/rescan", "rescanned")].concat();
+            let output = std::process::Command::new("sh").args(["-c", &script]).current_dir(&directory).output();
+            assert!(output.unwrap().status.success(), "{command}");
+        }
+    };
+    for bytes in [Some(8_500_000_000), None] {
+        for steps in 0..=world(0, "", "").grow(&[], bytes).unwrap().steps.len() {
+            std::fs::create_dir(&directory).unwrap();
+            for (layer, size) in [("group", "8000000000\n"), ("volume", "7000000000\n"), ("gfs2", "7000000000\n")] {
+                std::fs::write(directory.join(layer), size).unwrap();
+            }
+            grow(bytes, steps);
+            grow(bytes, usize::MAX);
+            assert_eq!(size_of("gfs2"), bytes.unwrap_or(9_000_000_000).to_string(), "interrupted after {steps} steps");
+            std::fs::remove_dir_all(&directory).unwrap();
+        }
+    }
+}
+
 #[test]
 fn a_check_only_reads_and_follows_the_masks() {
     for (fsck, command) in [(Fsck::Read, "option=-n"), (Fsck::Repair, "option=-y")] {
