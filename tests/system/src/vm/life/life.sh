@@ -93,7 +93,7 @@ reached() {
 next_package() {
 	dpkg-deb -R /opt/*.deb /run/next
 	cp /opt/second-build /run/next/usr/sbin/quorate
-	sed -i 's/0\.2\.0\([-~]dev\)/0.2.1\1/g' /run/next/DEBIAN/control /run/next/usr/sbin/quorate
+	sed -i 's/0\.2\.0/0.2.1/g' /run/next/DEBIAN/control /run/next/usr/sbin/quorate
 	dpkg-deb -Znone -b /run/next /run/next.deb
 }
 
