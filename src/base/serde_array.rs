@@ -38,3 +38,34 @@ where
     }
     deserializer.deserialize_tuple(N, Entries(PhantomData))
 }
+
+/// For arrays whose last entries are mostly unused: the encoding is a count, and the entries up to the last one that is
+/// not the default.
+pub mod trimmed {
+    use super::*;
+
+    /// For `#[serde(with = ...)]`.
+    pub fn serialize<T, S, const N: usize>(all: &[T; N], serializer: S) -> Result<S::Ok, S::Error>
+    where
+        T: Serialize + Default + PartialEq,
+        S: Serializer,
+    {
+        let used = all.iter().rposition(|entry| *entry != T::default()).map_or(0, |last| last + 1);
+        all[..used].serialize(serializer)
+    }
+
+    /// For `#[serde(with = ...)]`. Refuses a default at the end, so that each value has one encoding.
+    pub fn deserialize<'de, T, D, const N: usize>(deserializer: D) -> Result<[T; N], D::Error>
+    where
+        T: Deserialize<'de> + Copy + Default + PartialEq,
+        D: Deserializer<'de>,
+    {
+        let used = heapless::Vec::<T, N>::deserialize(deserializer)?;
+        if used.last() == Some(&T::default()) {
+            return Err(D::Error::custom("the last entry is unused"));
+        }
+        let mut all = [T::default(); N];
+        all[..used.len()].copy_from_slice(&used);
+        Ok(all)
+    }
+}

@@ -190,7 +190,9 @@ pub struct ServicesReport {
     pub version: u32,
     /// The plan that the sender follows. It starts nothing by an earlier one.
     pub plan: Plan,
-    /// The services, by their indices in the view's configuration.
+    /// The services, by their indices in the view's configuration. The unused entries are not sent, so that a link
+    /// which drops large frames and passes a view also passes the report of a usual cluster.
+    #[serde(with = "serde_array::trimmed")]
     pub services: [ServiceReport; SERVICES_MAX],
     /// A service that the sender still holds by an outdated definition, and its state (rule S8).
     pub outdated: Option<(ServiceId, State)>,

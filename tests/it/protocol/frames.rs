@@ -301,6 +301,18 @@ fn the_largest_messages_fit() {
     assert!(longest.iter().all(|&len| len <= FRAME_BYTES_MAX));
 }
 
+/// A member that misses a view is evicted. One that gets the view, and misses the reports, would hold up every start.
+#[test]
+fn a_link_that_passes_a_view_passes_the_reports_of_twelve_services() {
+    let Message::Services(mut report) = services() else { unreachable!() };
+    report.services = Default::default();
+    report.services[..12].fill(ServiceReport { state: State::Running, ..ServiceReport::default() });
+    let frame = sealed(&envelope(1), &Message::Services(report));
+    assert_eq!(verifier().open(&frame).map(|opened| opened.message), Ok(Message::Services(report)));
+    let commit = sealed(&envelope(1), &Message::Commit { view: view(1), phase: Phase::Active });
+    assert!(frame.len() <= commit.len(), "{} and {} bytes", frame.len(), commit.len());
+}
+
 #[test]
 fn refused_frames_are_counted_by_reason() {
     let mut verifier = verifier();
