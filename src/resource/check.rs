@@ -11,9 +11,12 @@ use crate::base::service::{Fault, Outcome};
 /// Time between two attempts during a start.
 const EVERY_MS: u64 = 500;
 
-/// Runs the program, if there is one. One that cannot be run proves nothing about the daemon, and is only told.
+/// Runs the program, if there is one. One that cannot be run proves nothing about the daemon, and is only told. So
+/// is a doubt that only such a program could end.
 pub fn run(cx: &Context<'_>) -> Result<Outcome, Fault> {
-    let Some(check) = &cx.task.check else { return Ok(Outcome::Done) };
+    let Some(check) = &cx.task.check else {
+        return Ok(if cx.memory().lost_processes { Outcome::Warning(Fault::NoProcess) } else { Outcome::Done });
+    };
     let argv: Vec<&str> = check.0.split('\0').collect();
     match cx.run(cx.command(argv[0], &argv[1..])) {
         Ok(_) => Ok(Outcome::Done),

@@ -108,6 +108,8 @@ pub struct Memory {
     pub io_error: bool,
     /// The file system has stopped working because it is damaged, without an I/O error.
     pub stopped_by_damage: bool,
+    /// The unit is active without the processes that it had, and nothing says whether one of them was its daemon.
+    pub lost_processes: bool,
     /// The daemon has been started, and the start waits for it to pass its `check`.
     pub awaits_check: bool,
     /// The `stop` of a script has run since its last start.

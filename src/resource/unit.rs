@@ -100,11 +100,22 @@ impl Properties {
         matches!(self.get("Type"), "forking" | "notify" | "dbus") && !matches!(self.get("ExecMainStatus"), "" | "0")
     }
 
-    fn main_pid(&self) -> &str {
-        match (self.get("MainPID"), self.get("Type"), self.get("SubState")) {
-            (NO_PROCESS, "forking", "running") => UNKNOWN_PROCESS,
-            (pid, ..) => pid,
+    /// True if the main process is the daemon by the daemon's own word, and not by a guess of systemd.
+    fn names_its_daemon(&self) -> bool {
+        matches!(self.get("Type"), "notify" | "dbus") || !self.get("PIDFile").is_empty()
+    }
+
+    /// Runs the action `status`, if the unit was made of an init script that has one.
+    fn ask_init_script(&self, cx: &Context<'_>) -> Option<Result<String, Fault>> {
+        let script = self.get("SourcePath");
+        let is_init_script = self.get("Type") == "forking" && script.starts_with("/etc/");
+        if !is_init_script || !has_status(&fs::read_to_string(script).ok()?) {
+            return None;
         }
+        let mut status = cx.command(script, &["status"]);
+        // Debian's and Red Hat's scripts would ask systemd.
+        status.env("_SYSTEMCTL_SKIP_REDIRECT", "1").env("SYSTEMCTL_SKIP_REDIRECT", "1");
+        Some(cx.query(status))
     }
 
     /// The unit's cgroup. From version 246 on, systemd names it for as long as it has processes, whatever the state.
@@ -114,9 +125,13 @@ impl Properties {
         if path.is_empty() { Ok(None) } else { Cgroup::at(path).map(Some).ok_or_else(unseen) }
     }
 
+    fn has_processes(&self, cx: &Context<'_>) -> Result<bool, Fault> {
+        self.cgroup(cx)?.map_or(Ok(false), |cgroup| cgroup.is_populated(cx))
+    }
+
     /// True if the unit is not at rest, or has left processes behind.
     fn is_running(&self, cx: &Context<'_>) -> Result<bool, Fault> {
-        Ok(!self.is_inactive() || self.cgroup(cx)?.map_or(Ok(false), |cgroup| cgroup.is_populated(cx))?)
+        Ok(!self.is_inactive() || self.has_processes(cx)?)
     }
 
     /// The programs of the listed commands whose failure fails the unit.
@@ -196,7 +211,7 @@ impl Unit<'_> {
 
     fn show(&self, cx: &Context<'_>) -> Result<Properties, Fault> {
         let names = "--property=LoadState,ActiveState,RemainAfterExit,Result,InvocationID,MainPID,ControlGroup,\
-                     ConsistsOf,Job,NRestarts,Type,SubState,SourcePath,ExecMainStatus";
+                     ConsistsOf,Job,NRestarts,Type,SubState,SourcePath,ExecMainStatus,PIDFile";
         self.systemctl("show", names, cx).map(Properties)
     }
 
@@ -209,31 +224,33 @@ impl Unit<'_> {
         Ok(unit)
     }
 
-    /// The main process, for `own_file`. Fails if the unit that systemd has made of an init script stays active
-    /// although its daemon has ended. An empty cgroup does not show that, since `su -` moves a daemon elsewhere. So the
-    /// script has to say it, of a daemon that was there before.
+    /// The main process, for `own_file`. With `RemainAfterExit=yes`, as in every unit that systemd makes of an init
+    /// script, a unit stays active when its daemon has ended. An empty cgroup does not prove that end, since `su -`
+    /// moves a daemon elsewhere. So the check fails only on the word of systemd or of the script.
     fn daemon<'u>(&self, unit: &'u Properties, cx: &Context<'_>) -> Result<&'u str, Fault> {
-        let script = unit.get("SourcePath");
-        let is_init_script = unit.get("Type") == "forking" && script.starts_with("/etc/");
-        if unit.get("SubState") != "exited"
-            || !is_init_script
-            || !fs::read_to_string(script).is_ok_and(|it| has_status(&it))
-        {
-            return Ok(unit.main_pid());
+        if unit.get("MainPID") != NO_PROCESS {
+            cx.remember(|memory| memory.lost_processes = false);
+            return Ok(unit.get("MainPID"));
         }
         let seen = fs::read_to_string(self.own_file()).unwrap_or_default();
         let had_daemon =
             seen.split_once(' ').is_some_and(|(id, pid)| id == unit.get("InvocationID") && pid != NO_PROCESS);
-        let mut status = cx.command(script, &["status"]);
-        // Debian's and Red Hat's scripts would ask systemd.
-        status.env("_SYSTEMCTL_SKIP_REDIRECT", "1").env("SYSTEMCTL_SKIP_REDIRECT", "1");
-        match cx.query(status) {
-            Err(Fault::Exit(1..=3)) if had_daemon => {
-                Err(cx.fault(Fault::NotRunning, format_args!("{} is active, but its daemon has ended", self.0)))
-            }
-            Err(_) if !had_daemon => Ok(NO_PROCESS),
-            _ => Ok(UNKNOWN_PROCESS),
+        let has_ended = || cx.fault(Fault::NotRunning, format_args!("{} is active, but its daemon has ended", self.0));
+        let is_running = unit.get("SubState") == "running";
+        if !is_running && let Some(status) = unit.ask_init_script(cx) {
+            return match status {
+                Err(Fault::Exit(1..=3)) if had_daemon => Err(has_ended()),
+                Err(_) if !had_daemon => Ok(NO_PROCESS),
+                _ => Ok(UNKNOWN_PROCESS),
+            };
         }
+        let has_processes = is_running || unit.has_processes(cx) == Ok(true);
+        let has_lost_processes = had_daemon && !has_processes;
+        if has_lost_processes && unit.names_its_daemon() {
+            return Err(has_ended());
+        }
+        cx.remember(|memory| memory.lost_processes = has_lost_processes);
+        Ok(if had_daemon || has_processes { UNKNOWN_PROCESS } else { NO_PROCESS })
     }
 
     /// True if the invocation that was last seen active still has its main process. Much cheaper than systemctl.

@@ -125,6 +125,7 @@ pub fn warning(snapshot: &Snapshot<'_>, id: ServiceId, warning: Failure) -> impl
             (Operation::Start, fault) => write!(f, " failed its last start there ({})", Plain(fault)),
             (_, fault) if fault.is_of_writes() => write!(f, " does not accept writes ({})", Plain(fault)),
             (_, Fault::AddressTaken) => f.write_str(" is also in use by another machine"),
+            (_, Fault::NoProcess) => f.write_str(" has no processes any more, so its daemon has probably died"),
             (_, Fault::CheckMissing) => f.write_str(" has a check program that cannot be run"),
             (_, Fault::CheckFailed(code)) => {
                 write!(f, " has not passed its check (exit code {code}), which is repeated")
@@ -144,6 +145,7 @@ impl Display for Plain<Fault> {
             Fault::Exit(code) => return write!(f, "exit code {code}"),
             Fault::CheckFailed(code) => return write!(f, "exit code {code} of its check program"),
             Fault::CheckMissing => "its check program cannot be run",
+            Fault::NoProcess => "no processes",
             Fault::TooSmall => "the device is too small",
             Fault::NoJournal => "no journal",
             Fault::Written => "a program writes to its device",
@@ -194,6 +196,7 @@ pub fn remedy(snapshot: &Snapshot<'_>, id: ServiceId, failure: Failure) -> &'sta
         (Fault::Io, _) => "see `dmesg` there, and check the disk, its paths, and the free space of a thin pool",
         (Fault::CheckFailed(_), _) => "`events` there has the output of that program",
         (Fault::CheckMissing, _) => "install that program there, or correct its path",
+        (Fault::NoProcess, _) => "restart the service; a daemon outside its unit needs a check program",
         (Fault::TooSmall, _) => "if the disk has grown, rescan it there",
         (Fault::NoJournal, _) => "it needs an fsck after each crash, until you add one with tune2fs -j",
         (Fault::Written, _) => "wait until that program has ended",

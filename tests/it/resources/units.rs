@@ -2,14 +2,14 @@
 
 use quorate::agent::services::Resources;
 use quorate::base::service::Fault::{
-    Busy, Errno, Exit, Inactive, Misconfigured, NotInstalled, NotRunning, Shutdown, Upgrading,
+    Busy, Errno, Exit, Inactive, Misconfigured, NoProcess, NotInstalled, NotRunning, Shutdown, Upgrading,
 };
 use quorate::base::service::Operation::{Check, Probe, Start, Stop};
 use quorate::base::service::Outcome::{Done, Failed, Found, Warning};
 use quorate::cluster::services::Supervised;
 use quorate::cluster::services::spec::ServiceSpec;
 use quorate::config::Cluster;
-use quorate::config::service::{Kind, Required, Services};
+use quorate::config::service::{CheckCommand, Kind, Required, Services};
 use quorate::resource::unit::Unit;
 
 use super::agent::{configure, resource, service};
@@ -115,7 +115,7 @@ fn a_unit_that_remains_after_its_daemon_has_failed() {
             ("running", "status) exit 3", Failed(NotRunning)),
             // The daemon has left the cgroup.
             ("running", "status) exit 0", Done),
-            ("running", "*) : $(lsnrctl status); exit 3", Done),
+            ("running", "*) : $(lsnrctl status); exit 3", Warning(NoProcess)),
             ("exited", "'status'|other) [ ! -e /run/died ] || exit 3", Failed(NotRunning)),
         ] {
             script("/etc/init.d/web", &format!("case $1 in\n{actions};; esac"));
@@ -125,6 +125,32 @@ fn a_unit_that_remains_after_its_daemon_has_failed() {
             rig.expect(Check, Done);
             is("exited");
             sh(": >/run/died");
+            rig.expect(Check, later);
+            rig.expect(Stop, Done);
+        }
+    });
+}
+
+#[test]
+fn a_unit_that_has_lost_its_processes_fails_only_if_systemd_knew_the_daemon() {
+    isolated(|| {
+        let mut rig = web();
+        sh("ln -s abc /run/systemd/units/invocation:web.service");
+        for (properties, has_process, check, later) in [
+            ("Type=oneshot", false, None, Done),
+            ("Type=oneshot", true, None, Warning(NoProcess)),
+            ("Type=forking", true, None, Warning(NoProcess)),
+            ("Type=forking", true, Some("/bin/true"), Done),
+            ("Type=forking\nPIDFile=/run/web.pid", true, None, Failed(NotRunning)),
+            ("Type=notify", true, None, Failed(NotRunning)),
+        ] {
+            std::fs::write("/run/web.service.more", format!("{properties}\nMainPID=0\nSubState=exited\n")).unwrap();
+            rig.task.check = check.map(|program| CheckCommand(text(program)));
+            let process = has_process.then(|| process_of("web.service", "HUP"));
+            rig.expect(Start, Done);
+            rig.expect(Check, Done);
+            drop(process);
+            rig.expect(Check, later);
             rig.expect(Check, later);
             rig.expect(Stop, Done);
         }
@@ -178,6 +204,21 @@ fn a_unit_is_not_stopped_while_systemd_gives_no_answer() {
         rig.assume(false);
         rig.expect(Probe, Failed(NotInstalled));
         rig.expect(Stop, Done);
+    });
+}
+
+/// Without its source, nothing could show that a container has kept the file system, or that fsck works on it.
+#[test]
+fn a_mount_unit_is_not_free_while_systemd_does_not_name_its_source() {
+    isolated(|| {
+        web();
+        let mut rig = Rig::new(Kind::Unit(text("srv.mount")));
+        rig.task.exclusive = true;
+        sh("echo inactive >/run/srv.mount.state");
+        rig.expect(Probe, Done);
+        script("/usr/local/sbin/systemctl", &format!("[ $3 != --property=What ] || exit 1{SYSTEMCTL}"));
+        rig.expect(Probe, Failed(Exit(1)));
+        rig.expect(Stop, Failed(Exit(1)));
     });
 }
 
