@@ -313,9 +313,15 @@ impl Apply {
                 Err(new) => print_error(&failure.insert(new).1),
             }
         }
-        let why = "the configuration is active, but not all services run as configured. To fix that or to go back, \
-                   apply another configuration.";
-        failure.map_or(Ok(Exit::Ok), |(exit, _)| Err((exit, why.into())))
+        let Some((exit, _)) = failure else { return Ok(Exit::Ok) };
+        let why = match exit {
+            Exit::Timeout => "the configuration is active, but its services were not confirmed in time.",
+            _ => {
+                "the configuration is active, but not all services run as configured. To fix that or to go back, \
+                 apply another configuration."
+            }
+        };
+        Err((exit, why.into()))
     }
 
     /// Reports the progress until the configuration is active here. `approvals`: the lines that it may need in

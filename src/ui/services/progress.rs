@@ -63,7 +63,7 @@ pub fn answer(command: &ServiceCommand, snapshot: &Snapshot<'_>, out: &mut dyn W
         return print(Failed, "The cluster has not agreed on the request in time, but still may; see `status`.");
     };
     if !all_know(snapshot) {
-        return print(Waiting, UNCONFIRMED);
+        return unconfirmed(snapshot, out);
     }
     let progress = match row {
         Some(row) => describe(of_service(request, &row), &row, request.node, out),
@@ -87,7 +87,7 @@ pub fn settled(name: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outc
         return print(Failed, "The configuration has no such service.");
     };
     if !all_know(snapshot) {
-        return print(Waiting, UNCONFIRMED);
+        return unconfirmed(snapshot, out);
     }
     // A stop that still runs may be this service's only obstacle, even if another service is stuck on that node.
     if !row.nodes_with(|report| report.state == State::Unknown && report.busy).is_empty() {
@@ -124,6 +124,17 @@ pub fn runs(name: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome
     let state = settled(name, snapshot, out)?;
     let is_tried_again = Row::named(snapshot, name).is_some_and(|row| progress::is_tried_again(&row));
     Ok(if state == api::State::Failed && is_tried_again { api::State::Waiting } else { state })
+}
+
+/// The answer while a member has not reported. Behind a broken link, its report will never arrive here.
+fn unconfirmed(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
+    let unheard = snapshot.status.out_of_earshot();
+    if unheard.is_empty() {
+        return outcome(api::State::Waiting, UNCONFIRMED, out);
+    }
+    let unheard = some_nodes(snapshot, unheard);
+    writeln!(out, "This node cannot reach {unheard}, so only another node can show the result.")?;
+    Ok(api::State::Waiting)
 }
 
 fn all_know(snapshot: &Snapshot<'_>) -> bool {
