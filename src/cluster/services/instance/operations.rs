@@ -34,7 +34,10 @@ impl Instance {
                 // Rule V4: all nodes wait for the end of a writer, so no obstacle keeps this one from looking.
                 let has_writer = !self.written.is_empty();
                 let urgent = urgent || self.awaited_answer().is_some() || has_writer;
-                (Operation::Probe, self.probes.due(urgent, cx.now_ms).filter(|_| node_obstacle.is_none() || has_writer))
+                if node_obstacle.is_some() && !has_writer {
+                    return;
+                }
+                (Operation::Probe, self.probes.due(urgent, cx.now_ms))
             }
             // During a pause, the resources before the one that has failed are looked after as if the service ran.
             State::Starting if !self.is_paused_at(self.spec.all().without(self.started).first()) => {
