@@ -7,7 +7,7 @@ use std::os::unix::net::UnixListener;
 use quorate::api::{Client, Exit};
 use quorate::base::ServiceId;
 use quorate::config::hook::Kinds;
-use quorate::config::service::{Kind, Resource, Service};
+use quorate::config::service::{Kind, Resource, Resources, Service, Services};
 use quorate::config::{Cluster, Hook, schema};
 use serde_json::Value;
 
@@ -163,6 +163,27 @@ fn a_drain_or_a_change_whose_stop_fails_is_taken_back() {
         operator.types(&line, 1, "web could not be stopped, so all services run with their old configuration");
         operator.types("wait --service web --fail-early", 0, "Service web is running on my-vm1.").finds_it_on(&[1]);
     }
+}
+
+/// The old configuration would bring the removed service back, and without the operator's stop.
+#[test]
+fn a_change_that_removes_a_stopped_service_is_not_taken_back() {
+    let mut operator = Operator::new("stop-not-taken-back");
+    let web = operator.0.cluster.services.iter().next().unwrap();
+    let port = |number| Resource { kind: Kind::Port(number), ..web.resources.iter().next().unwrap() };
+    let resources = Resources::of(&[port(61_235)]).unwrap();
+    assert!(operator.0.cluster.services.push(&Service { name: "old".try_into().unwrap(), resources, ..web.clone() }));
+    operator.0.write_config("config", &operator.0.cluster);
+    let _agents = operator.0.start_all();
+    operator.types("wait --service web", 0, "is running").types("service move web my-vm1 -y", 0, "is running");
+    operator.types("service stop old -y", 0, "is stopped");
+    operator.sets("my-vm1.no-stop", true);
+    let (mut next, mut changed) = (Cluster { version: 2, ..operator.0.cluster.clone() }, web.clone());
+    assert!(changed.resources.push(&port(61_236)));
+    next.services = Services::NONE;
+    assert!(next.services.push(&changed));
+    let line = format!("config apply --yes {}", operator.0.write_config("next", &next));
+    operator.types(&line, 1, "not all services run as configured").types("config status", 0, "Configuration 2 ");
 }
 
 #[test]

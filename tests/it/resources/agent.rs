@@ -107,6 +107,20 @@ fn a_service_follows_the_system_and_stops_before_its_node_leaves() {
     });
 }
 
+/// systemd ends a container only after the answer, so the twenty minutes of the first resource would pass in vain.
+#[test]
+fn a_shutdown_does_not_wait_for_a_service_that_something_else_keeps_busy() {
+    isolated(|| {
+        script("/run/kept", "case $1 in start) : >/run/kept.runs;; status) [ -e /run/kept.runs ] || exit 3;; esac");
+        let kept = Resource { stop_ms: 2_000, ..resource(Kind::Program(text("/run/kept"))) };
+        let lab = lab(&[Resource { stop_ms: 1_200_000, ..program() }, kept]);
+        let mut agent = lab.start(1);
+        agent.wait_line("Service web is running");
+        let (code, _, error) = lab.quorate(1, &["system", "down"]);
+        assert!(code == Some(7) && error.contains("a service has not stopped"), "{code:?}: {error}");
+    });
+}
+
 #[test]
 fn a_node_that_joins_without_its_data_disk_is_not_said_to_be_booting() {
     isolated(|| {

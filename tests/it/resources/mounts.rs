@@ -297,10 +297,16 @@ fn a_probe_warns_of_what_else_would_fail_a_mount() {
 #[test]
 fn a_journal_that_the_mount_would_erase_is_kept() {
     isolated(|| {
-        for (mkfs, size) in [("ext3", "16M"), ("ext4", "16M"), ("ext4 -b 1024 -J size=200", "512M")] {
+        for (mkfs, size, by_agent) in [
+            ("ext3", "16M", false),
+            ("ext4", "16M", false),
+            ("ext4 -b 1024 -J size=200", "512M", false),
+            ("ext4", "16M", true),
+        ] {
             sh(&format!("rm -f /run/image; mkfs.{mkfs} -q -E lazy_journal_init /run/image {size}"));
             let disk = Disk::new("/run/image");
-            let rig = mount_of(&disk, "");
+            let own = mount_of(&disk, "");
+            let rig = if by_agent { file_system_agent(&disk, "/run/www", "rw") } else { own };
             rig.expect(Start, Done);
             sh("touch /run/www/synced; sync /run/www/synced; xfs_io -xc shutdown /run/www; umount /run/www");
             sh("debugfs -w -R 'feature ^needs_recovery' /run/disk");
