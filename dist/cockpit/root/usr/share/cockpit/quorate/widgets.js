@@ -15,7 +15,10 @@ export function clock(unixMs) {
 }
 
 export const state = (tone, words) => h(`span.state.${tone}`, words);
-export const hint = text => text && h("p.hint", text);
+
+/** A sentence of the agent, which puts commands between backticks. */
+export const prose = text => text.split("`").map((part, index) => index % 2 ? h("code", part) : part);
+export const hint = text => text && h("p.hint", typeof text === "string" ? prose(text) : text);
 export const button = (label, onclick, look = "secondary") => h(`button.${look}`, { type: "button", onclick }, label);
 
 /** A button in a table row. Screen readers also hear which row it belongs to. */
