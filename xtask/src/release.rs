@@ -15,14 +15,12 @@ use crate::image::kernel::Kernel;
 use crate::image::{Contents, uki};
 use crate::package::{deb, rpm};
 use crate::process::text;
-use crate::test::{Tier, subjects};
+use crate::test::{RESULTS, Tier, subjects};
 use crate::{build, paths, process, test};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The summary for users, which names the tested binary.
 const EVIDENCE: &str = "docs/reference/evidence.md";
-/// The table that `cargo xtask test --full` has written.
-const RESULTS: &str = "tests/results.md";
 /// The boards and formats of the images.
 const IMAGES: [(&str, Format); 2] = [("uefi", Format::Qcow2), ("hyperv-gen2", Format::Vhdx)];
 /// The licences that dist/copyright names, and whose text must come with the files.
@@ -147,15 +145,11 @@ fn check_clean(root: &Path) -> Result<()> {
 /// changed that it depends on.
 fn check_evidence(root: &Path, tests: &[(String, Tier)]) -> Result<()> {
     let table = fs::read_to_string(root.join(RESULTS))?;
-    let rows: Vec<Vec<&str>> = table.lines().map(|line| line.split('|').map(str::trim).collect()).collect();
-    let shows = |row: &[&str], (name, tier): &(String, Tier)| match *row {
-        // A test that has failed before it passed needs its cause below the table, which only a reader can judge.
-        ["", test, result, _, at, ..] => {
-            test == name && result.contains(" passed") && subjects::is_valid(root, at, name, *tier)
-        }
-        _ => false,
+    // A test that has failed before it passed needs its cause below the table, which only a reader can judge.
+    let has_passed = |name: &str, tier| {
+        test::passes(&table).any(|pass| pass.name == name && subjects::is_valid(root, pass.commit, name, tier))
     };
-    let open = tests.iter().filter(|test| !rows.iter().any(|row| shows(row, test)));
+    let open = tests.iter().filter(|(name, tier)| !has_passed(name, *tier));
     let open: Vec<&str> = open.map(|(name, _)| name.as_str()).collect();
     ensure!(open.is_empty(), "{RESULTS} does not say that these have passed on this code:\n{}", open.join("\n"));
     Ok(())

@@ -15,10 +15,14 @@ use argh::FromArgs;
 use fs_err as fs;
 
 use self::checks::{CHECKS, Check};
+pub use self::results::passes;
 use self::results::{Count, Results, Start};
 use self::skips::NeedsRoot;
 use crate::process::{self, Process};
 use crate::{git, paths};
+
+/// The committed table of `--full`.
+pub const RESULTS: &str = "tests/results.md";
 
 /// When a test runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,7 +51,8 @@ pub struct Test {
     /// all that a release needs, which takes hours; writes the table to target/lab/full.md
     #[argh(switch)]
     full: bool,
-    /// with --full: leave out the tests that have passed, and whose subject has not changed since
+    /// with --full: leave out the tests that have passed, here or by tests/results.md, and whose subject has not
+    /// changed since
     #[argh(switch)]
     resume: bool,
     /// print the names of the tests instead of running them
@@ -82,6 +87,9 @@ impl Test {
         // A part of the full run adds to its results.
         if !self.resume && (!self.full || self.names.is_empty()) {
             fs::write(&results.0, "")?;
+        }
+        if self.resume {
+            results.adopt(&fs::read_to_string(paths::workspace().join(RESULTS))?)?;
         }
         let write_table = || match self.full {
             true => Ok(fs::write(paths::lab().join("full.md"), results.table(&choose(&all, &[], true)?)?.0)?),

@@ -99,7 +99,33 @@ impl Results {
         let is_changed = start.is_changed || end.is_changed || start.commit != end.commit;
         let commit = start.commit.clone().unwrap_or("-".into()) + if is_changed { "+" } else { "" };
         let date = String::from_utf8(process::output(Command::new("date").args(["--utc", "+%F"]))?)?.trim().into();
-        let line = serde_json::to_string(&Record { name: name.into(), count, error, seconds, commit, date })? + "\n";
+        self.append(&Record { name: name.into(), count, error, seconds, commit, date })
+    }
+
+    /// Takes over the passes of a table for the tests that have no result here, so that a run can go on in another
+    /// clone. Their earlier failures are taken over too.
+    pub fn adopt(&self, table: &str) -> Result<()> {
+        let known = self.read()?;
+        for Pass { name, passed, failures, seconds, commit, date } in passes(table) {
+            if latest(&known, name).is_some() {
+                continue;
+            }
+            let record = |count| Record {
+                name: name.into(),
+                count,
+                error: None,
+                seconds,
+                commit: commit.into(),
+                date: date.into(),
+            };
+            (0..failures).try_for_each(|_| self.append(&record(Count::FAILURE)))?;
+            self.append(&record(Count { passed, ..Count::NONE }))?;
+        }
+        Ok(())
+    }
+
+    fn append(&self, record: &Record) -> Result<()> {
+        let line = serde_json::to_string(record)? + "\n";
         Ok(fs::OpenOptions::new().create(true).append(true).open(&self.0)?.write_all(line.as_bytes())?)
     }
 
@@ -163,6 +189,30 @@ impl Results {
     }
 }
 
+/// A row of a table that says that its test has passed.
+pub struct Pass<'a> {
+    /// The test.
+    pub name: &'a str,
+    /// The commit on which it has run.
+    pub commit: &'a str,
+    passed: usize,
+    /// The earlier runs that have failed.
+    failures: usize,
+    seconds: u64,
+    date: &'a str,
+}
+
+/// Those rows of a table that [`Results::table`] has written.
+pub fn passes(table: &str) -> impl Iterator<Item = Pass<'_>> {
+    table.lines().filter_map(|line| {
+        let cells: Vec<&str> = line.split('|').map(str::trim).collect();
+        let ["", name, result, seconds, commit, date, ""] = cells[..] else { return None };
+        let (passed, rest) = result.split_once(" passed")?;
+        let failures = rest.split(' ').find_map(|word| word.parse().ok()).unwrap_or(0);
+        Some(Pass { name, commit, passed: passed.parse().ok()?, failures, seconds: seconds.parse().ok()?, date })
+    })
+}
+
 fn latest<'a>(records: &'a [Record], name: &str) -> Option<&'a Record> {
     records.iter().rfind(|record| record.name == name)
 }
@@ -190,6 +240,21 @@ mod tests {
         assert!(!table.contains("passed") && table.contains("a skipped: needs root"), "{table}");
         assert_eq!(count.to_string(), "1 passed, 0 failed, 1 skipped");
         assert!(count.verdict(false).is_ok() && count.verdict(true).is_err());
+    }
+
+    #[test]
+    fn another_clone_goes_on_from_the_table_and_keeps_its_own_results() {
+        let dir = tempfile::tempdir().unwrap();
+        let [first, second] = ["first", "second"].map(|name| Results(dir.path().join(name)));
+        for (name, count) in [("a", None), ("a", Some(Count::ONE)), ("b", None), ("c", Some(Count::ONE))] {
+            first.add(name, count.context("it broke"), &Start::now()).unwrap();
+        }
+        second.add("c", Ok(Count::FAILURE), &Start::now()).unwrap();
+        let names = ["a", "b", "c"].map(String::from);
+        second.adopt(&first.table(&names).unwrap().0).unwrap();
+        let table = second.table(&names).unwrap().0;
+        let rows: Vec<&str> = table.lines().skip(2).take(3).map(|row| row.split('|').nth(2).unwrap().trim()).collect();
+        assert_eq!(rows, ["1 passed, but failed in 1 runs", "NOT RUN", "1 FAILED"]);
     }
 
     #[test]
