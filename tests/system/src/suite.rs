@@ -93,7 +93,7 @@ const IN_VMS: &[(&str, Tier, &str)] = &[
     ("vm::nfs", Subject, "nfs"),
     ("vm::services", Subject, "services"),
     ("vm::services-postgres", Subject, "services-postgres --minutes 5"),
-    ("vm::long-run", Subject, "long-run --minutes 30 --seed 3"),
+    ("vm::long-run", Subject, "long-run --minutes 60 --seed 3"),
 ];
 
 /// All tests. `arguments` tell which of them will run, so that the trials of a scenario can share one boot.
