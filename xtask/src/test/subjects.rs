@@ -72,7 +72,8 @@ pub const SUBJECTS: &[Subject] = &[
                 docs/guide/quick-start.md docs/guide/iscsi-target.md docs/guide/gfs2.md docs/guide/nfs.md \
                 docs/guide/services.md docs/guide/nodes.md docs/guide/disks.md docs/guide/settings.md \
                 docs/guide/stop-and-uninstall.md docs/guide/disaster-recovery.md docs/guide/monitoring.md",
-        tests: "vm::setup vm::iscsi-target vm::upkeep vm::formed vm::web-server vm::operations vm::kvm-hosts vm::nfs",
+        tests: "vm::setup vm::iscsi-target vm::upkeep vm::formed vm::web-server vm::operations vm::kvm-hosts vm::nfs \
+                vm::from-0-1",
     },
     Subject {
         name: "commands",

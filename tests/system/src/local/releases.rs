@@ -61,14 +61,27 @@ fn meet(cluster: &mut Cluster) -> Result<()> {
     cluster.wait_active(&NEW[1..]).map(drop)
 }
 
-/// Builds the old agent from the history of this repository.
+/// Builds the old agent.
 fn released() -> Result<PathBuf> {
+    let source = source()?;
+    let mut cargo = build::cargo(&["build", "--quiet", "--locked", "--bin", "quorate", "--target-dir", "target"]);
+    process::run(cargo.current_dir(&source))?;
+    Ok(source.join("target/debug/quorate"))
+}
+
+/// Builds the old Debian package.
+pub fn package() -> Result<PathBuf> {
+    let source = source()?;
+    process::output(build::cargo(&["xtask", "deb"]).env_remove("CARGO_TARGET_DIR").current_dir(&source))?;
+    Ok(source.join("target/lab/quorate_0.1.0_amd64.deb"))
+}
+
+/// Unpacks the old source from the history of this repository.
+fn source() -> Result<PathBuf> {
     let source = paths::cache()?.join(format!("release-{RELEASED}"));
     fs::create_dir_all(&source)?;
     let mut unpack = Command::new("bash");
     unpack.args(["-o", "pipefail", "-c", r#"git archive "$0" | tar -x -C "$1""#, RELEASED]).arg(&source);
     process::run(unpack.current_dir(paths::workspace()))?;
-    let mut cargo = build::cargo(&["build", "--quiet", "--locked", "--bin", "quorate", "--target-dir", "target"]);
-    process::run(cargo.current_dir(&source))?;
-    Ok(source.join("target/debug/quorate"))
+    Ok(source)
 }

@@ -1,6 +1,7 @@
 //! Machines with stock Debian and one empty shared disk become a cluster, by the commands of the documentation.
 
 mod admin;
+pub mod from_0_1;
 pub mod guest;
 pub mod iscsi_target;
 pub mod mistakes;
@@ -79,8 +80,21 @@ fn run_on(
     scenario: impl FnOnce(&mut Story, &mut Admin<'_>) -> Result<()>,
 ) -> Result<()> {
     let files = RunDir::create()?;
-    let installed =
-        Some(story.step("build the package and a disk with Debian", |_| stock_debian(system, run, &files))?);
+    let installed = story.step("build the package and a disk with Debian", |_| {
+        into_disk(stock_debian(system, run, &files)?, &run.package()?, &files)
+    })?;
+    run_installed(installed, disk, nodes, run, story, scenario)
+}
+
+fn run_installed(
+    installed: Installed,
+    disk: SharedDisk,
+    nodes: &[u8],
+    run: &Run,
+    story: &mut Story,
+    scenario: impl FnOnce(&mut Story, &mut Admin<'_>) -> Result<()>,
+) -> Result<()> {
+    let installed = Some(installed);
     let options = LabOptions { board: BOARD.into(), data_bytes: DISK_BYTES, installed, ..run.options(MACHINES, None) };
     let mut lab = Lab::prepare(&LabOptions { own_initiator: disk != SharedDisk::Attached, ..options })?;
     let done = lab.run(|lab| {
@@ -102,10 +116,10 @@ fn run_on(
     run.finish(&mut lab, done)
 }
 
-fn stock_debian((name, packages): System, run: &Run, files: &RunDir) -> Result<Installed> {
+fn stock_debian((name, packages): System, run: &Run, files: &RunDir) -> Result<Tree> {
     let tree = Tree::extended(&run.suite, name, &stock(packages), files)?;
     tree.add_unit("lab-terminal.service", terminal::UNIT)?;
-    into_disk(tree, &run.package()?, files)
+    Ok(tree)
 }
 
 /// The script that installs a stock system with these further packages.
