@@ -55,12 +55,7 @@ fn upgrade(story: &Story, admin: &mut Admin<'_>) -> Result<()> {
             admin.type_line(story, id, command, &[])?;
         }
     }
-    for command in [
-        "quorate config check /etc/quorate/cluster.toml",
-        "quorate qdisk format --config /etc/quorate/cluster.toml --force --adopt --yes",
-        "quorate setup --yes",
-    ] {
-        admin.type_line(story, 1, command, &[])?;
-    }
-    Ok(())
+    admin.type_line(story, 1, "quorate config check /etc/quorate/cluster.toml", &[])?;
+    super::format_qdisk(story, admin)?;
+    admin.type_line(story, 1, "quorate setup --yes", &[]).map(drop)
 }

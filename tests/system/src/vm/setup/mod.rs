@@ -21,7 +21,7 @@ use xtask::board::Board;
 use xtask::paths::RunDir;
 
 use super::{QUICK_BOOT, Run};
-use admin::Admin;
+use admin::{Admin, FILE};
 use guest::System;
 
 pub(super) const BOARD: &str = "debian";
@@ -190,6 +190,22 @@ fn fail_over(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
 fn create(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
     ["1. Install", "2. Set up", "3. Look at it"].iter().try_for_each(|heading| admin.follow(story, PAGE, heading))?;
     admin.share_storage(story, &THREE)
+}
+
+/// Formats the quorum disk of a stopped cluster. As the pages say, a reservation that refuses the write is cleared.
+fn format_qdisk(story: &Story, admin: &mut Admin<'_>) -> Result<()> {
+    let format = format!("quorate qdisk format --config {FILE} --force --adopt --yes");
+    let (status, output) = admin.type_with(story, 1, &format, |_| None)?;
+    if status == 0 {
+        return Ok(());
+    }
+    ensure!(output.contains("reservation"), "`{format}` failed with {status}");
+    for command in
+        ["quorate pr register /dev/sda --key 1 --force", "quorate pr clear /dev/sda --key 1 --force", &format]
+    {
+        admin.type_line(story, 1, command, &[])?;
+    }
+    Ok(())
 }
 
 /// From now on, an update of the initramfs only replaces the configuration in it.

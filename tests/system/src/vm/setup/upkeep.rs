@@ -3,7 +3,7 @@
 use anyhow::Result;
 use quorate_lab::story::Story;
 
-use super::admin::Admin;
+use super::admin::{Admin, FILE};
 use super::guest::System;
 use super::{SharedDisk, THREE, page, run_on};
 use crate::vm::run::Run;
@@ -19,6 +19,7 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
         super::shorten_initramfs_updates(admin)?;
         story.step("the hook of monitoring.md sends an e-mail from each node", |story| e_mail(story, admin))?;
         admin.follow(story, "settings.md", "Change the cluster's secret")?;
+        story.step("settings.md: If an attacker may have the old secret", |story| leaked_secret(story, admin))?;
         admin.follow(story, STOP, "Stop the cluster")?;
         admin.follow(story, STOP, "Start the cluster")?;
         admin.share_storage(story, &THREE)?;
@@ -44,4 +45,18 @@ fn e_mail(story: &Story, admin: &mut Admin<'_>) -> Result<()> {
         admin.until(id, "grep -r '^Subject: .*test alarm' /var/mail")?;
     }
     Ok(())
+}
+
+fn leaked_secret(story: &Story, admin: &mut Admin<'_>) -> Result<()> {
+    admin.type_line(story, 1, "quorate cluster stop --yes", &[])?;
+    for key in ["key", "signing_key"] {
+        let random = "$(head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n')";
+        admin.check(1, &format!(r#"sed -i "/^previous_key/d; s/^{key} = .*/{key} = '{random}'/" {FILE}"#))?;
+    }
+    super::format_qdisk(story, admin)?;
+    admin.expect_boot(2)?;
+    admin.expect_boot(3)?;
+    admin.type_line(story, 1, "quorate setup --start reboot --yes", &[])?;
+    admin.share_storage(story, &THREE)?;
+    admin.until(1, "quorate check")
 }
