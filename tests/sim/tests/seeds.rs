@@ -51,6 +51,13 @@ fn a_disk_without_a_header_and_with_few_slots_is_formatted_again() {
     }
 }
 
+/// The faults end just before the shutdown of one of two nodes asks for a view, which needs its vote.
+#[test]
+fn a_node_that_lends_its_vote_is_back_afterwards() {
+    let report = play_as_drawn(Options::draw(10100500));
+    assert!(report.violation.is_none(), "{report}");
+}
+
 /// Each of two restores overwrites one copy of the machine's slot, so nothing reveals the second.
 #[test]
 fn two_restores_in_a_row_may_go_unnoticed() {
