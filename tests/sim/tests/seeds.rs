@@ -58,6 +58,13 @@ fn a_node_that_lends_its_vote_is_back_afterwards() {
     assert!(report.violation.is_none(), "{report}");
 }
 
+/// The view that thaws a service is committed. Its coordinator is restored, and proposes another one of that name.
+#[test]
+fn a_request_outlasts_the_restore_of_its_coordinator() {
+    let report = play_as_drawn(Options::draw(10106851));
+    assert!(report.violation.is_none(), "{report}");
+}
+
 /// Each of two restores overwrites one copy of the machine's slot, so nothing reveals the second.
 #[test]
 fn two_restores_in_a_row_may_go_unnoticed() {

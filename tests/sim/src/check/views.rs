@@ -110,8 +110,11 @@ impl Checker {
             self.view_seen(now, base);
             self.check_descent(now, base, &proposal.view);
             let known = self.views.get_mut(&proposal.view.id).expect("just seen");
-            (known.base, known.parent) = (Some(base.config), Some(base.id));
-            known.amendment = proposal.view.directives.last.filter(|last| base.directives.last != Some(*last));
+            // A restored coordinator can give the name of a committed view to another proposal.
+            if known.committed.is_none() || known.view == proposal.view {
+                (known.base, known.parent) = (Some(base.config), Some(base.id));
+                known.amendment = proposal.view.directives.last.filter(|last| base.directives.last != Some(*last));
+            }
         }
         if phase == Phase::Abandoned {
             self.abandoned(now, proposal.view.id);
