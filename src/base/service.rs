@@ -232,7 +232,7 @@ pub enum Fault {
     AddressTaken,
     /// The file system has shut down or become read-only, because the kernel has found damage in it.
     Damaged,
-    /// Only for a warning: a unit is active without the processes that it had. Its daemon has died, or runs elsewhere.
+    /// Only for a warning: a unit is active, but its daemon is not found. It has died, or runs outside the unit.
     NoProcess,
 }
 

@@ -15,7 +15,7 @@ const EVERY_MS: u64 = 500;
 /// is a doubt that only such a program could end.
 pub fn run(cx: &Context<'_>) -> Result<Outcome, Fault> {
     let Some(check) = &cx.task.check else {
-        return Ok(if cx.memory().lost_processes { Outcome::Warning(Fault::NoProcess) } else { Outcome::Done });
+        return Ok(if cx.memory().lacks_daemon { Outcome::Warning(Fault::NoProcess) } else { Outcome::Done });
     };
     let argv: Vec<&str> = check.0.split('\0').collect();
     match cx.run(cx.command(argv[0], &argv[1..])) {

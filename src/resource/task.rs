@@ -89,8 +89,8 @@ pub struct Memory {
     pub active: bool,
     /// This node has started it since its last stop, and not only found it.
     pub started: bool,
-    /// When a script's daemon was last seen running, by CLOCK_BOOTTIME. `None` if it had no process in its cgroup then,
-    /// or was never seen. Unlike the other fields, this one outlasts a stop.
+    /// When the daemon was last seen running, by CLOCK_BOOTTIME. `None` if it was never seen, or if that of a script
+    /// had no process in its cgroup then. Unlike the other fields, this one outlasts a stop.
     pub contained_ms: Option<u64>,
     /// Its last start ran without a cgroup.
     pub untracked: bool,
@@ -108,8 +108,8 @@ pub struct Memory {
     pub io_error: bool,
     /// The file system has stopped working because it is damaged, without an I/O error.
     pub stopped_by_damage: bool,
-    /// The unit is active without the processes that it had, and nothing says whether one of them was its daemon.
-    pub lost_processes: bool,
+    /// The unit is active and should have a daemon. None is found, but nothing proves that one has died.
+    pub lacks_daemon: bool,
     /// The daemon has been started, and the start waits for it to pass its `check`.
     pub awaits_check: bool,
     /// The `stop` of a script has run since its last start.

@@ -4,6 +4,8 @@ use std::fmt::Write;
 use std::path::Path;
 use std::{fs, io};
 
+use rustix::time::{ClockId, clock_gettime};
+
 use super::cgroup::Cgroup;
 use super::context::{Context, Resource};
 use super::{packages, program};
@@ -22,8 +24,12 @@ pub(crate) const OWNED: &str = "/run/quorate/own";
 const NO_PROCESS: &str = "0";
 /// In such a file, that of a unit whose daemon systemd cannot name. Each check then has to ask systemd.
 const UNKNOWN_PROCESS: &str = "unknown";
+/// In such a file, that of a unit whose daemon may still come. Each check has to ask systemd too.
+const AWAITED_PROCESS: &str = "awaited";
 /// Matches systemd's message "Failed with result ..." (SD_MESSAGE_UNIT_FAILURE_RESULT in sd-messages.h).
 const UNIT_HAS_FAILED: &str = "MESSAGE_ID=d9b373ed55a64feb8242e02dbe79a49c";
+/// A process of a unit that declares no daemon counts as one when it has lived this long.
+const PREPARATION_S: i64 = 120;
 /// Covers the start of this process and of journalctl, in a look back into the journal.
 const JOURNAL_SLACK_MS: u64 = 1000;
 
@@ -95,14 +101,27 @@ impl Properties {
         matches!(self.get("ActiveState"), "inactive" | "failed")
     }
 
-    /// True if systemd has known the daemon itself, and seen it die. The main process of other types may be a launcher.
+    /// True if systemd has known the daemon itself, and seen it die. The main process of a simple unit may be a
+    /// launcher that has failed halfway. One that a signal has ended counts as the daemon, as in other simple units.
     fn has_lost_its_main_daemon(&self) -> bool {
-        matches!(self.get("Type"), "forking" | "notify" | "dbus") && !matches!(self.get("ExecMainStatus"), "" | "0")
+        match self.get("Type") {
+            "forking" | "notify" | "dbus" => !matches!(self.get("ExecMainStatus"), "" | "0"),
+            "simple" | "exec" | "idle" => matches!(self.get("Result"), "signal" | "core-dump" | "oom-kill"),
+            _ => false,
+        }
     }
 
     /// True if the main process is the daemon by the daemon's own word, and not by a guess of systemd.
     fn names_its_daemon(&self) -> bool {
         matches!(self.get("Type"), "notify" | "dbus") || !self.get("PIDFile").is_empty()
+    }
+
+    /// True while the processes of a unit that declares no daemon may be meant to end, as sm-notify is.
+    fn may_only_prepare(&self) -> bool {
+        let active_s = self.get("ActiveEnterTimestampMonotonic").parse().map_or(0, |us: i64| us / 1_000_000);
+        self.get("RemainAfterExit") == "yes"
+            && !matches!(self.get("Type"), "forking" | "notify" | "dbus")
+            && clock_gettime(ClockId::Monotonic).tv_sec < active_s + PREPARATION_S
     }
 
     /// Runs the action `status`, if the unit was made of an init script that has one.
@@ -211,7 +230,8 @@ impl Unit<'_> {
 
     fn show(&self, cx: &Context<'_>) -> Result<Properties, Fault> {
         let names = "--property=LoadState,ActiveState,RemainAfterExit,Result,InvocationID,MainPID,ControlGroup,\
-                     ConsistsOf,Job,NRestarts,Type,SubState,SourcePath,ExecMainStatus,PIDFile";
+                     ConsistsOf,Job,NRestarts,Type,SubState,SourcePath,ExecMainStatus,PIDFile,ExecStop,\
+                     ExecStopPost,ActiveEnterTimestampMonotonic";
         self.systemctl("show", names, cx).map(Properties)
     }
 
@@ -226,31 +246,45 @@ impl Unit<'_> {
 
     /// The main process, for `own_file`. With `RemainAfterExit=yes`, as in every unit that systemd makes of an init
     /// script, a unit stays active when its daemon has ended. An empty cgroup does not prove that end, since `su -`
-    /// moves a daemon elsewhere. So the check fails only on the word of systemd or of the script.
+    /// moves a daemon elsewhere. So the check fails only on the word of systemd or of the script, about a daemon that
+    /// was seen in this invocation. Any other missing daemon is a doubt.
     fn daemon<'u>(&self, unit: &'u Properties, cx: &Context<'_>) -> Result<&'u str, Fault> {
-        if unit.get("MainPID") != NO_PROCESS {
-            cx.remember(|memory| memory.lost_processes = false);
-            return Ok(unit.get("MainPID"));
-        }
         let seen = fs::read_to_string(self.own_file()).unwrap_or_default();
-        let had_daemon =
-            seen.split_once(' ').is_some_and(|(id, pid)| id == unit.get("InvocationID") && pid != NO_PROCESS);
+        let had_daemon = seen
+            .split_once(' ')
+            .is_some_and(|(id, pid)| id == unit.get("InvocationID") && !matches!(pid, NO_PROCESS | AWAITED_PROCESS));
+        let found = |main| {
+            if unit.may_only_prepare() {
+                return Ok(AWAITED_PROCESS);
+            }
+            cx.remember_contained(true);
+            cx.remember(|memory| memory.lacks_daemon = false);
+            Ok(main)
+        };
+        if unit.get("MainPID") != NO_PROCESS {
+            return found(unit.get("MainPID"));
+        }
+        let as_before = if had_daemon { UNKNOWN_PROCESS } else { AWAITED_PROCESS };
+        match unit.get("SubState") {
+            "running" => return found(UNKNOWN_PROCESS),
+            "exited" => {}
+            // A reload has processes of its own, and may stop the daemon for a moment.
+            _ => return Ok(as_before),
+        }
         let has_ended = || cx.fault(Fault::NotRunning, format_args!("{} is active, but its daemon has ended", self.0));
-        let is_running = unit.get("SubState") == "running";
-        if !is_running && let Some(status) = unit.ask_init_script(cx) {
-            return match status {
-                Err(Fault::Exit(1..=3)) if had_daemon => Err(has_ended()),
-                Err(_) if !had_daemon => Ok(NO_PROCESS),
-                _ => Ok(UNKNOWN_PROCESS),
-            };
+        match unit.ask_init_script(cx) {
+            Some(Ok(_)) => return found(UNKNOWN_PROCESS),
+            Some(Err(Fault::Exit(1..=3))) if had_daemon => return Err(has_ended()),
+            Some(Err(Fault::Exit(1..=3))) => {}
+            Some(Err(_)) => return Ok(as_before),
+            None if had_daemon && unit.names_its_daemon() => return Err(has_ended()),
+            None if unit.has_processes(cx) == Ok(true) => return found(UNKNOWN_PROCESS),
+            // Many units only do something once. An earlier start on this node would have shown a daemon.
+            None if !had_daemon && cx.memory().contained_ms.is_none() => return Ok(NO_PROCESS),
+            None => {}
         }
-        let has_processes = is_running || unit.has_processes(cx) == Ok(true);
-        let has_lost_processes = had_daemon && !has_processes;
-        if has_lost_processes && unit.names_its_daemon() {
-            return Err(has_ended());
-        }
-        cx.remember(|memory| memory.lost_processes = has_lost_processes);
-        Ok(if had_daemon || has_processes { UNKNOWN_PROCESS } else { NO_PROCESS })
+        cx.remember(|memory| memory.lacks_daemon = true);
+        Ok(as_before)
     }
 
     /// True if the invocation that was last seen active still has its main process. Much cheaper than systemctl.
@@ -282,10 +316,12 @@ impl Unit<'_> {
     }
 
     /// Fails if the unit has failed and needs no process to be active. Its daemon may be anywhere, and only `ExecStop=`
-    /// ends it. That has failed, or was skipped after a failed start (systemd.service(5)).
+    /// ends it. That has failed, or was skipped after a failed start (systemd.service(5)). A unit without such a
+    /// command has missed nothing.
     fn require_clean_stop(&self, unit: &Properties, cx: &Context<'_>) -> Result<(), Fault> {
         if unit.get("ActiveState") == "failed"
             && unit.get("RemainAfterExit") == "yes"
+            && ["ExecStop", "ExecStopPost"].iter().any(|commands| !unit.get(commands).is_empty())
             && !unit.has_lost_its_main_daemon()
             && cx.memory().active
             && !cx.task.is_forgotten

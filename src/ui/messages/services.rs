@@ -125,7 +125,7 @@ pub fn warning(snapshot: &Snapshot<'_>, id: ServiceId, warning: Failure) -> impl
             (Operation::Start, fault) => write!(f, " failed its last start there ({})", Plain(fault)),
             (_, fault) if fault.is_of_writes() => write!(f, " does not accept writes ({})", Plain(fault)),
             (_, Fault::AddressTaken) => f.write_str(" is also in use by another machine"),
-            (_, Fault::NoProcess) => f.write_str(" has no processes any more, so its daemon has probably died"),
+            (_, Fault::NoProcess) => f.write_str(" is active, but its daemon was not found"),
             (_, Fault::CheckMissing) => f.write_str(" has a check program that cannot be run"),
             (_, Fault::CheckFailed(code)) => {
                 write!(f, " has not passed its check (exit code {code}), which is repeated")

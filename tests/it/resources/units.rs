@@ -100,7 +100,7 @@ fn a_unit_may_start_only_between_its_start_and_its_stop() {
     });
 }
 
-/// systemd makes such units of init scripts. Some of those start no daemon at all.
+/// systemd makes such units of init scripts.
 #[test]
 fn a_unit_that_remains_after_its_daemon_has_failed() {
     isolated(|| {
@@ -110,22 +110,23 @@ fn a_unit_that_remains_after_its_daemon_has_failed() {
             std::fs::write("/run/web.service.more", lines).unwrap();
         };
         sh("ln -s abc /run/systemd/units/invocation:web.service; mount -t tmpfs none /etc/init.d");
-        for (at_start, actions, later) in [
-            ("exited", "status) exit 3", Done),
-            ("running", "status) exit 3", Failed(NotRunning)),
+        let (doubt, dead, status) = (Warning(NoProcess), Failed(NotRunning), "'status'|other) exit $(cat /run/status)");
+        // Each step has the unit's state, the answer of the script, and the outcome of the start or of a check.
+        for (actions, steps) in [
+            (status, &[("running", 3, Done), ("exited", 3, dead)][..]),
             // The daemon has left the cgroup.
-            ("running", "status) exit 0", Done),
-            ("running", "*) : $(lsnrctl status); exit 3", Warning(NoProcess)),
-            ("exited", "'status'|other) [ ! -e /run/died ] || exit 3", Failed(NotRunning)),
+            (status, &[("running", 3, Done), ("exited", 0, Done), ("exited", 3, dead)]),
+            (status, &[("exited", 3, Done), ("exited", 3, doubt), ("exited", 0, Done), ("exited", 3, dead)]),
+            (status, &[("running", 0, Done), ("reload", 3, Done), ("exited", 0, Done)]),
+            (status, &[("running", 0, Done), ("reload", 3, Done), ("exited", 3, dead)]),
+            ("*) : $(lsnrctl status); exit 3", &[("running", 0, Done), ("exited", 0, doubt)]),
         ] {
             script("/etc/init.d/web", &format!("case $1 in\n{actions};; esac"));
-            sh("rm -f /run/died");
-            is(at_start);
-            rig.expect(Start, Done);
-            rig.expect(Check, Done);
-            is("exited");
-            sh(": >/run/died");
-            rig.expect(Check, later);
+            for (index, (state, answer, outcome)) in steps.iter().enumerate() {
+                is(state);
+                sh(&format!("echo {answer} >/run/status"));
+                rig.expect(if index == 0 { Start } else { Check }, *outcome);
+            }
             rig.expect(Stop, Done);
         }
     });
@@ -138,18 +139,21 @@ fn a_unit_that_has_lost_its_processes_fails_only_if_systemd_knew_the_daemon() {
         sh("ln -s abc /run/systemd/units/invocation:web.service");
         for (properties, has_process, check, later) in [
             ("Type=oneshot", false, None, Done),
+            ("Type=oneshot\nRemainAfterExit=yes\nActiveEnterTimestampMonotonic=9999999999999999", true, None, Done),
             ("Type=oneshot", true, None, Warning(NoProcess)),
             ("Type=forking", true, None, Warning(NoProcess)),
             ("Type=forking", true, Some("/bin/true"), Done),
             ("Type=forking\nPIDFile=/run/web.pid", true, None, Failed(NotRunning)),
             ("Type=notify", true, None, Failed(NotRunning)),
+            // A restart does not end the doubt about a daemon that dies at once.
+            ("Type=oneshot", false, None, Warning(NoProcess)),
         ] {
             std::fs::write("/run/web.service.more", format!("{properties}\nMainPID=0\nSubState=exited\n")).unwrap();
             rig.task.check = check.map(|program| CheckCommand(text(program)));
             let process = has_process.then(|| process_of("web.service", "HUP"));
             rig.expect(Start, Done);
-            rig.expect(Check, Done);
-            drop(process);
+            // A daemon that systemd knows has ended even if a child remains.
+            let _child = if later == Failed(NotRunning) { process } else { process.and(None) };
             rig.expect(Check, later);
             rig.expect(Check, later);
             rig.expect(Stop, Done);
@@ -286,7 +290,11 @@ fn a_unit_whose_daemon_may_be_elsewhere_is_not_stopped_by_a_stop_command_that_fa
             rig.expect(Start, Done);
             rig.expect(Stop, Done);
 
-            sh(&format!("echo RemainAfterExit=yes >>/run/{unit}.more; rm /run/calls"));
+            sh(&format!("echo RemainAfterExit=yes >>/run/{unit}.more"));
+            rig.expect(Start, Done);
+            rig.expect(Stop, Done);
+
+            sh(&format!("echo ExecStop=stop >>/run/{unit}.more; rm /run/calls"));
             rig.expect(Start, Done);
             assert!(rig.expect(Stop, Failed(Busy)).contains(&format!("`systemctl reset-failed {unit}`")));
             assert!(!read("/run/calls").contains("reset-failed"));
@@ -301,7 +309,7 @@ fn a_unit_whose_daemon_may_be_elsewhere_is_not_stopped_by_a_stop_command_that_fa
 fn such_a_unit_may_have_left_a_daemon_unless_its_start_has_failed() {
     isolated(|| {
         let mut rig = web();
-        sh("printf 'RemainAfterExit=yes\\nActiveState=failed\\n' >/run/web.service.more");
+        sh("printf 'RemainAfterExit=yes\\nExecStop=stop\\nActiveState=failed\\n' >/run/web.service.more");
         rig.expect(Start, Failed(NotRunning));
         rig.expect(Stop, Done);
         rig.assume(true);
@@ -316,8 +324,14 @@ fn such_a_unit_may_have_left_a_daemon_unless_its_start_has_failed() {
 fn such_a_unit_has_left_no_daemon_if_systemd_has_seen_it_die() {
     isolated(|| {
         let rig = web();
-        for (kind, status, want) in [("forking", 9, Done), ("forking", 0, Failed(Busy)), ("oneshot", 9, Failed(Busy))] {
-            let lines = format!("RemainAfterExit=yes\nActiveState=failed\nType={kind}\nExecMainStatus={status}\n");
+        for (kind, end, want) in [
+            ("forking", "ExecMainStatus=9", Done),
+            ("forking", "ExecMainStatus=0", Failed(Busy)),
+            ("oneshot", "ExecMainStatus=9\nResult=signal", Failed(Busy)),
+            ("simple", "ExecMainStatus=9\nResult=signal", Done),
+            ("simple", "ExecMainStatus=1\nResult=exit-code", Failed(Busy)),
+        ] {
+            let lines = format!("RemainAfterExit=yes\nExecStop=stop\nActiveState=failed\nType={kind}\n{end}\n");
             std::fs::write("/run/web.service.more", lines).unwrap();
             rig.assume(true);
             rig.expect(Stop, want);
