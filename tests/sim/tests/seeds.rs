@@ -51,9 +51,9 @@ fn a_disk_without_a_header_and_with_few_slots_is_formatted_again() {
     }
 }
 
-/// The faults end just before the shutdown of one of two nodes asks for a view, which needs its vote.
+/// One of two nodes is paused in its shutdown until the faults end. It would then lend its vote for two minutes.
 #[test]
-fn a_node_that_lends_its_vote_is_back_afterwards() {
+fn the_leave_of_a_paused_node_does_not_outlast_the_faults() {
     let report = play_as_drawn(Options::draw(10100500));
     assert!(report.violation.is_none(), "{report}");
 }
@@ -62,6 +62,13 @@ fn a_node_that_lends_its_vote_is_back_afterwards() {
 #[test]
 fn a_request_outlasts_the_restore_of_its_coordinator() {
     let report = play_as_drawn(Options::draw(10106851));
+    assert!(report.violation.is_none(), "{report}");
+}
+
+/// The stop was typed without quorum, while a thaw of another service was still pending on that node.
+#[test]
+fn a_stop_that_waits_behind_another_request_is_a_reason() {
+    let report = play_as_drawn(Options::draw(10114975));
     assert!(report.violation.is_none(), "{report}");
 }
 

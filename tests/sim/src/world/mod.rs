@@ -32,7 +32,6 @@ use std::rc::Rc;
 use quorate::base::limits::NODES_MAX;
 use quorate::base::{ClusterId, DiskSet, NodeId, NodeSet, PrKey};
 use quorate::cluster::event::{DiskList, QdiskSettings};
-use quorate::cluster::leaving::{Leaving, Manner};
 use quorate::cluster::services::spec::ServiceSpec;
 use quorate::cluster::{Actions, Settings};
 use quorate::config::{Demand, Fencing};
@@ -353,12 +352,7 @@ impl World {
     /// L1.
     fn check_nodes_recover(&mut self) {
         let within = self.options.heal_within + 10 * S;
-        // A node that shuts down lends its vote for two minutes if the others need it, and boots only then.
-        let shuts_down = |machine: &Machine| {
-            matches!(machine.leaving, Leaving::Closing { manner: Manner::Shutdown, .. } | Leaving::Asking { .. })
-        };
-        let lent = if self.machines.iter().any(shuts_down) { 120 * S } else { 0 };
-        self.run_until_converged(self.now + lent + within);
+        self.run_until_converged(self.now + within);
         // A machine without a clock whose slot cannot be read reports that and waits for an operator.
         if self.waits_for_operator() {
             self.set_missing_clocks();

@@ -103,12 +103,12 @@ impl World {
             return;
         }
         self.queue.push(self.now + 50 * MS, Due::Leave { node, boot });
-        if machine.power != Power::On {
-            return;
-        }
         // A leave can take minutes. It must not outlast the faults, or the run would end in its middle.
         if self.faults_on && self.now + LEAVES_END >= self.options.faults_for {
             return self.kill(node, "reset by an impatient operator");
+        }
+        if machine.power != Power::On {
+            return;
         }
         self.unmount_all(node);
         let writes = self.writes.values().any(|flight| flight.is_awaited_by(node));

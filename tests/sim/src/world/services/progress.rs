@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::base::directives::{Flags, ServiceRequest, Verb};
-use quorate::base::service::Operation;
+use quorate::base::service::{Obstacle, Operation};
 use quorate::base::{DiskSet, NodeId, ServiceId, View, ViewId};
 use quorate::cluster::Node;
 use quorate::cluster::event::DiskRole;
@@ -97,10 +97,14 @@ impl World {
         self.machines[node].host.reasons = reasons;
     }
 
-    /// Has an operator of this node typed a stop that still waits for its view, as beside a silent member?
+    /// Has an operator of this node typed a stop that still waits for its view, as beside a silent member? It may wait
+    /// behind an earlier request.
     fn has_pending_stop(&self, by: NodeId, service: ServiceId) -> bool {
-        let pending = self.machines[by.index()].node.as_ref().and_then(|core| core.pending_service_request());
-        pending.is_some_and(|request| (request.verb, request.service) == (Verb::Stop, service))
+        let Some(core) = &self.machines[by.index()].node else { return false };
+        let Some(pending) = core.pending_service_request() else { return false };
+        let own_report = core.service_overview().and_then(|all| Some(all.report(all.index(service)?, by)));
+        let is_queued = own_report.is_some_and(|report| report.obstacle == Some(Obstacle::StoppedHere));
+        (pending.verb, pending.service) == (Verb::Stop, service) || (is_queued && self.has_typed_stop(by, service))
     }
 
     /// Has a disk of the service failed lately? A taint can outlast a configuration that gives the service other disks.
