@@ -75,6 +75,8 @@ pub struct Outlook {
     pub may_go: bool,
     /// A service that ran well has failed to stop.
     pub is_stuck: bool,
+    /// A program such as fsck has a device of a service open for writing.
+    pub has_writer: bool,
     /// Why the others could not go on without it.
     pub refused: Option<RequestRefused>,
 }
@@ -95,7 +97,7 @@ pub enum Next {
 /// Why a leave was called off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stay {
-    /// A service or the workload has not stopped in time.
+    /// A service, the workload, or a program that writes to a device of a service has not stopped in time.
     InUse,
     /// The others could not go on without this node.
     Needed(RequestRefused),
@@ -133,6 +135,8 @@ impl Leaving {
 
     /// Returns the next action. `is_closed`: the services and the workload have stopped.
     pub fn turn(&mut self, now_ms: u64, is_closed: bool, outlook: Outlook) -> Next {
+        // Rule V4: the others would forget that program with this node's report, and mount the device.
+        let is_closed = is_closed && !outlook.has_writer;
         match *self {
             Leaving::No | Leaving::Gone => Next::Wait,
             Leaving::Closing { manner, .. } if is_closed => self.closed(now_ms, manner, outlook),
@@ -197,7 +201,14 @@ mod tests {
     use super::Manner::{IfHarmless, Now, Shutdown};
     use super::*;
 
-    const FREE: Outlook = Outlook { has_joined: true, is_quorate: true, may_go: false, is_stuck: false, refused: None };
+    const FREE: Outlook = Outlook {
+        has_joined: true,
+        is_quorate: true,
+        may_go: false,
+        is_stuck: false,
+        has_writer: false,
+        refused: None,
+    };
     const VOTES: RequestRefused = RequestRefused::Votes { have: 1, need: 2 };
     const NEEDED: Outlook = Outlook { refused: Some(VOTES), ..FREE };
 

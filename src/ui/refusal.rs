@@ -73,6 +73,9 @@ pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
         Request::Leave | Request::LeaveNow if snapshot.agent.leaving.is_some() => {
             Some(Refusal::Core(RequestRefused::Leaving))
         }
+        Request::Leave | Request::LeaveNow if rows(snapshot).any(|row| row.writers().contains(status.node)) => {
+            Some(Refusal::Written)
+        }
         Request::Leave => core(status.node).map(|why| stays(why, snapshot)),
         // The agent exits after leaving, which would drop any pending eviction that it requested.
         Request::LeaveNow | Request::LeaveForShutdown | Request::Reboot | Request::Poweroff => {
@@ -267,6 +270,8 @@ pub enum Refusal {
     NoNode,
     /// No hook of this agent would page anybody.
     NoHook,
+    /// A program on this node writes to a device of a service.
+    Written,
     /// The configuration has no such data disk.
     NoDisk,
     /// The core's reason why a disk cannot be given up. `disk_changes` explains it.
@@ -315,6 +320,10 @@ impl Display for Refusal {
             Refusal::SlotIsNotLost => f.write_str(
                 "that node's slot is intact, or the cluster repairs it by itself; \
                 see `qdisk`.",
+            ),
+            Refusal::Written => f.write_str(
+                "a program on this node, such as fsck, writes to a device of a service. Wait until that program has \
+                 ended; `events` names it.",
             ),
             Refusal::Alone => f.write_str(
                 "no other node is a member, so the cluster stops when this node leaves. `leave now` leaves anyway.",

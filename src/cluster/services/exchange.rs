@@ -131,6 +131,11 @@ impl Services {
         self.supervisor.instances.iter().filter(|it| it.state().holds()).map(Instance::own_report)
     }
 
+    /// True if a program on this node has a device of a service open for writing (rule V4).
+    pub fn has_writer(&self) -> bool {
+        self.supervisor.instances.iter().any(|instance| instance.own_report().has_writer)
+    }
+
     /// May writes that a service has given up still be on their way (rule V7)?
     pub fn has_taint(&self) -> bool {
         self.supervisor.outdated_fault_ms.is_some() || self.supervisor.instances.iter().any(Instance::is_tainted)

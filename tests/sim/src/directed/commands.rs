@@ -812,6 +812,21 @@ pub(super) fn v4_writer_outlasts_a_stop() {
     reach(&mut world, "the service runs", |world| !world.answering(ADDRESS).is_empty());
 }
 
+/// V4: the agent is restarted during a repair. The other nodes would forget the repair with its report.
+pub(super) fn v4_repair_keeps_its_node_from_leaving() {
+    let mut world = running(&[web(&[2, 3])]);
+    command(&mut world, Verb::Stop, 0);
+    wait(&mut world, 5 * S);
+    world.add_defect(Defect::Written, set(&[2]), MOUNT, FOREVER);
+    command(&mut world, Verb::Start, 0);
+    wait(&mut world, 10 * S);
+    world.leave_to_restart(node(2));
+    wait(&mut world, 30 * S);
+    assert!(world.holders_of(MOUNT).is_empty() && world.is_leaving(node(2)));
+    world.repair_resources();
+    reach(&mut world, "the service runs", |world| !world.answering(ADDRESS).is_empty());
+}
+
 /// V4: the probe of the node on which a new service was prepared times out once.
 pub(super) fn v4_first_start_waits_for_a_repeated_probe() {
     let mut world = running(&[web(&[2, 3])]);

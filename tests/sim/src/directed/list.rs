@@ -497,6 +497,7 @@ macro_rules! each_directed_scenario {
             v4_repair_on_the_owner_resets_no_node,
             v4_first_start_waits_for_a_repeated_probe,
             v4_writer_outlasts_a_stop,
+            v4_repair_keeps_its_node_from_leaving,
             truth_second_writer_is_critical,
             s3_restart_whose_stop_fails_is_called_off,
             truth_heuristics_hide_no_silent_router,
