@@ -134,6 +134,16 @@ impl Configs {
     pub fn check_services(&self, node: &Node, running: &Cluster) -> Result<(), Refusal> {
         let Some(overview) = node.service_overview() else { return Ok(()) };
         let next = blob::decode(&self.incoming).map_err(because)?;
+        // The command could neither confirm the result, nor take the change back.
+        if let Some(unheard) = node.out_of_earshot().first().and_then(|id| running.node(id))
+            && next.services != running.services
+        {
+            return Err(because(format_args!(
+                "This node cannot reach {}, and so could not see what becomes of the services. Make the change on a \
+                 node that reaches all members",
+                unheard.name
+            )));
+        }
         match overview.first_loss(&Settings::from_cluster(&next).services) {
             Some(loss) => Err(because(NamedLoss(loss, [&next, running]))),
             None => Ok(()),

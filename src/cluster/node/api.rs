@@ -6,7 +6,7 @@ use super::Node;
 use crate::base::directives::ServiceRequest;
 use crate::base::limits::LOCKSPACES_MAX;
 use crate::base::service::{Fault, ServiceReport, State};
-use crate::base::{ConfigStamp, DiskSet, Incarnation, NodeId, ServiceId, View};
+use crate::base::{ConfigStamp, DiskSet, Incarnation, NodeId, NodeSet, ServiceId, View};
 use crate::cluster::cx::End;
 use crate::cluster::event::Grade;
 use crate::cluster::event::{FailedStart, Settings, Withdrawals};
@@ -14,7 +14,7 @@ use crate::cluster::leaving::Outlook;
 use crate::cluster::lockspaces::{LockspaceStatus, WaitingFor};
 use crate::cluster::policy::{flapping, outage, plan};
 use crate::cluster::requests::{Departure, NeedsReboot, RequestRefused};
-use crate::cluster::rules::{configs, departure, disk_changes, flags, incarnation, proof, quorum};
+use crate::cluster::rules::{configs, departure, disk_changes, flags, incarnation, proof, prospects, quorum};
 use crate::cluster::services::{Overview, ServiceRefused, Supervised, glue as services};
 use crate::cluster::status::{DiskRole, Status, snapshot};
 use crate::disk::NodeFlags;
@@ -215,6 +215,12 @@ impl Node {
     /// be outdated.
     pub fn service_overview(&self) -> Option<Overview<'_>> {
         services::overview(&self.cx, &self.services)
+    }
+
+    /// The members whose reports do not reach this node, although the coordinator hears them.
+    pub fn out_of_earshot(&self) -> NodeSet {
+        let members = self.followed().map_or(NodeSet::EMPTY, |(view, _)| view.members);
+        members.without(self.state.peers.reachable()).without(prospects::silent(&self.state, members))
     }
 
     /// The resource of a service that this node is starting or stopping.
