@@ -5,7 +5,7 @@ use core::fmt::{self, Arguments, Display, Formatter};
 use super::messages::health::{advise, clause};
 use super::messages::plocks::{is_stalled, shortage};
 use super::snapshot::{Leaving, Snapshot};
-use crate::base::{NodeFailure, Version};
+use crate::base::{Incarnation, NodeId, Version};
 use crate::config::Demand;
 use crate::config::check::EXAMPLE_KEY;
 use crate::health::{Facts, HostState, Reason, Severity, Subjects, assess};
@@ -20,8 +20,12 @@ pub type Emit<'a> = &'a mut dyn FnMut(Reason, Arguments<'_>) -> fmt::Result;
 pub fn facts<'a>(snapshot: &Snapshot<'a>) -> Facts<'a> {
     let Snapshot { status, agent, .. } = *snapshot;
     let cluster = agent.cluster;
-    let is_latest = |failure: &&NodeFailure| {
-        status.view.as_ref().is_some_and(|(view, _)| failure.incarnation >= view.incarnations.of(failure.node))
+    let recorded = agent.failures.iter().map(|failure| (failure.node, failure.incarnation));
+    // The record of an eviction is made a moment later. The health must not be ok in between.
+    let seen = agent.departures.iter().filter(|gone| snapshot.has_seen_fail(gone));
+    let failures = recorded.chain(seen.map(|gone| (gone.node, gone.incarnation)));
+    let is_latest = |(node, incarnation): &(NodeId, Incarnation)| {
+        status.view.as_ref().is_some_and(|(view, _)| *incarnation >= view.incarnations.of(*node))
     };
     let lacks_path = |index: &usize| agent.disks[*index].paths.in_use < agent.disks[*index].paths.known;
     let host = HostState {
@@ -33,7 +37,7 @@ pub fn facts<'a>(snapshot: &Snapshot<'a>) -> Facts<'a> {
         has_mount_without_panic: agent.without_panic.is_some(),
         locks_are_stalled: is_stalled(snapshot),
         locks_are_scarce: shortage(snapshot).is_some(),
-        failed_nodes: agent.failures.iter().filter(is_latest).map(|failure| failure.node).collect(),
+        failed_nodes: failures.filter(is_latest).map(|(node, _)| node).collect(),
         on_one_network: agent.on_one_network,
         off_first_network: agent.off_first_network,
         large_frames_lost: agent.large_frames_lost,

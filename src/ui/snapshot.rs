@@ -577,4 +577,13 @@ impl<'a> Snapshot<'a> {
     pub fn has_witnessed(&self, gone: &Departure) -> bool {
         self.status.gate_open.is_some_and(|opened| gone.view > opened)
     }
+
+    /// Does this node know at first hand that the departure is a failure? Behind a broken link a leave looks like a
+    /// loss, so the account of a loss is left to its coordinator.
+    pub fn has_seen_fail(&self, gone: &Departure) -> bool {
+        let is_coordinator =
+            |node: &NodeStatus| node.alive && node.id != self.status.node && Some(node.id) == gone.view.term.node;
+        let is_for_another = gone.reason == DepartureReason::Lost && self.status.nodes.iter().any(is_coordinator);
+        gone.reason != DepartureReason::Left && self.has_witnessed(gone) && !is_for_another
+    }
 }

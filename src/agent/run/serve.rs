@@ -11,8 +11,7 @@ use crate::agent::operator::source::Source;
 use crate::base::{Account, Incarnation, NodeFailure, NodeSet, PrKey, Text};
 use crate::cluster::event::Event;
 use crate::cluster::leaving::Leaving;
-use crate::cluster::requests::{DEPARTURES_MAX, Departure, DepartureReason};
-use crate::cluster::status::NodeStatus;
+use crate::cluster::requests::{DEPARTURES_MAX, Departure};
 use crate::drv::os::{clock, process};
 use crate::ui::messages::WithNames;
 use crate::ui::{AgentEvent, Snapshot};
@@ -170,15 +169,7 @@ impl News {
             let mut known = agent.failures.iter().filter(|known| known.node == gone.node);
             known.any(|known| (known.incarnation, known.eviction.is_some()) >= (gone.incarnation, true))
         };
-        let is_news =
-            |gone: &&Departure| gone.reason != DepartureReason::Left && snapshot.has_witnessed(gone) && !is_known(gone);
-        // Behind a broken link a leave looks like a loss, so the account of a loss is left to its coordinator.
-        let is_for_another = |gone: &Departure| {
-            let is_it =
-                |node: &NodeStatus| node.alive && node.id != status.node && Some(node.id) == gone.view.term.node;
-            gone.reason == DepartureReason::Lost && status.nodes.iter().any(is_it)
-        };
-        let evicted = agent.departures.iter().filter(is_news).filter(|gone| !is_for_another(gone));
+        let evicted = agent.departures.iter().filter(|gone| snapshot.has_seen_fail(gone) && !is_known(gone));
         let account = |gone: &Departure| NodeFailure {
             node: gone.node,
             incarnation: gone.incarnation,

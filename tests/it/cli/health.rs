@@ -6,7 +6,7 @@ use quorate::api::{Client, Reply, State as Progress};
 use quorate::base::directives::Verb;
 use quorate::base::service::{Obstacle, OnStuck, State};
 use quorate::base::{Account, Incarnation, NodeFailure, Text};
-use quorate::cluster::requests::Impediment;
+use quorate::cluster::requests::{Departure, DepartureReason, Impediment};
 use quorate::cluster::status::Stage;
 use quorate::config::hook::{Kind, Kinds};
 use quorate::config::{Address, Hook};
@@ -20,7 +20,7 @@ use quorate::ui::{AgentInfo, Form, Snapshot, Topic, answer, remedies};
 use super::service_texts::{CRASHED, Edit, MISSING, REFUSED, TOO_SMALL, UNANSWERED, World};
 use crate::support::lab::{Lab, tolerate_stalls};
 use crate::support::process::{wait_for, wait_until};
-use crate::support::scene::{active, add_foreign_key, cluster, node, set, with};
+use crate::support::scene::{active, add_foreign_key, cluster, departures, node, set, with};
 use crate::support::text::{fits, golden, unwrapped};
 
 /// Looks at the world at this time. Returns the verdict.
@@ -179,6 +179,28 @@ fn a_reason_counts_until_it_is_gone_and_then_has_its_grace_time_again() {
     assert_eq!(after(joins, 1000), "degraded: my-vm4 is offline");
     assert_eq!(after(|w| w.and(|w| w.status.nodes[3].flags = w.status.nodes[0].flags), 2000), "ok");
     assert_eq!(after(|w| off(w, 3), 700_000), "ok, unless this lasts: my-vm3 is offline");
+}
+
+/// The reasons about a member end with its eviction, and the agent records that only after its look at the health.
+#[test]
+fn a_node_that_is_being_fenced_is_a_reason_before_it_is_on_record() {
+    for (reason, want) in [
+        (DepartureReason::StorageLost, "degraded: my-vm3 is offline"),
+        (DepartureReason::Left, "ok, unless this lasts: my-vm3 is offline"),
+    ] {
+        let mut world = World::new();
+        world.status.nodes[2].member = false;
+        let mut view = world.status.gate_open.unwrap();
+        view.sequence += 1;
+        let gone = Departure { node: node(3), incarnation: Incarnation(70), view, reason, ..departures()[0] };
+        let verdict = world.with_snapshot(|snapshot| {
+            let (agent, mut onsets) = (AgentInfo { departures: &[gone], ..*snapshot.agent }, Onsets::NONE);
+            onsets.update(&facts(&Snapshot { agent: &agent, ..*snapshot }), 0);
+            let agent = AgentInfo { lasting: onsets.lasting(), ..agent };
+            Verdict::of(&Snapshot { agent: &agent, ..*snapshot }).to_string()
+        });
+        assert_eq!(verdict, want);
+    }
 }
 
 #[test]
