@@ -66,16 +66,19 @@ pub struct Fault {
 pub struct Deck {
     dice: Dice,
     left: Vec<Kind>,
+    /// The kinds that have hit the owner of the database, without a second fault.
+    aimed: Vec<Kind>,
 }
 
 impl Deck {
     pub fn new(dice: Dice) -> Deck {
-        Deck { dice, left: Vec::new() }
+        Deck { dice, left: Vec::new(), aimed: Vec::new() }
     }
 
-    /// One fault, or two on different nodes.
-    pub fn draw(&mut self) -> Vec<Fault> {
-        let Deck { dice, left } = self;
+    /// One fault, or two on different nodes. When a kind first comes alone, it hits the `owner` of the database, since
+    /// the longest gaps are those of a failover.
+    pub fn draw(&mut self, owner: u8) -> Vec<Fault> {
+        let Deck { dice, left, aimed } = self;
         if left.is_empty() {
             left.extend(KINDS);
         }
@@ -83,7 +86,9 @@ impl Deck {
         let first = Fault { kind, node: NODES[node], delay: Duration::ZERO, is_forward: dice.below(2) == 0 };
         let others: Vec<usize> = (0..left.len()).filter(|index| kind.goes_with(left[*index])).collect();
         if others.is_empty() || dice.below(2) == 0 {
-            return vec![first];
+            let node = if aimed.contains(&kind) { first.node } else { owner };
+            aimed.push(kind);
+            return vec![Fault { node, ..first }];
         }
         let kind = left.swap_remove(others[dice.below(others.len())]);
         let delay = Duration::from_millis(dice.below(DELAY_MS_MAX) as u64);
@@ -233,9 +238,12 @@ mod tests {
     #[test]
     fn every_kind_is_drawn_before_any_comes_again() {
         let mut deck = Deck::new(Dice::new(1));
-        let rounds: Vec<Vec<Fault>> = (0..200).map(|_| deck.draw()).collect();
+        let rounds: Vec<Vec<Fault>> = (0..200).map(|_| deck.draw(2)).collect();
         for kinds in rounds.iter().flatten().map(|fault| fault.kind).collect::<Vec<_>>().chunks_exact(KINDS.len()) {
             assert!(KINDS.iter().all(|kind| kinds.contains(kind)), "{kinds:?}");
+        }
+        for kind in KINDS {
+            assert_eq!(rounds.iter().find(|faults| faults.len() == 1 && faults[0].kind == kind).unwrap()[0].node, 2);
         }
         let pairs: Vec<_> = rounds.iter().filter(|faults| faults.len() == 2).collect();
         assert!(pairs.len() > 50 && pairs.iter().all(|pair| pair[0].node != pair[1].node));

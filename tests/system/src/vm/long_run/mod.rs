@@ -111,7 +111,7 @@ impl Stage<'_> {
         let (begun, mut deck, mut needless) = (Instant::now(), Deck::new(Dice::new(run.seed)), Vec::new());
         let (mut rounds, mut is_whole) = (Ok(()), true);
         while is_whole && begun.elapsed() < Duration::from_secs(60 * u64::from(run.minutes)) {
-            let faults = deck.draw();
+            let faults = deck.draw(self.owner()?);
             let name = faults.iter().map(Fault::to_string).collect::<Vec<_>>().join(", and ");
             match story.step(&name, |story| self.round(story, &faults)) {
                 Ok(harm) => {
