@@ -149,7 +149,10 @@ impl World {
         // The coordinator follows a move whose stop has failed with a pin.
         let is_pin = |it: ServiceRequest| (it.verb, it.service) == (Verb::Pin, request.service);
         let last = overview.view.directives.last;
-        if last.is_some_and(|last| last.request.verb == Verb::DrainFailed) {
+        // The command reads its node's log, so it also sees a drain that was taken back before a pin.
+        let mut requests = self.checker.ancestors(overview.view.id).filter_map(|known| Some(known.amendment?.request));
+        let of_drain = requests.find(|it| matches!(it.verb, Verb::Drain | Verb::Undrain | Verb::DrainFailed));
+        if request.verb == Verb::Drain && of_drain.is_some_and(|it| it.verb == Verb::DrainFailed) {
             return Some(Progress::Failed);
         }
         let is_carried_out = last.is_some_and(|last| (last.by, last.request) == (by, request) || is_pin(last.request));
