@@ -358,6 +358,7 @@ macro_rules! each_directed_scenario {
             s4_pause_in_a_check_restarts_nothing,
             s4_long_repair_runs_once,
             s6_dead_disk_suspends_only_its_services,
+            s6_coordinator_without_a_disk_proposes_no_configuration,
             s7_tie_goes_to_the_side_of_the_clients,
             s7_nodes_of_one_side_take_turns_after_a_tie,
             s7_first_port_waits_for_the_second,

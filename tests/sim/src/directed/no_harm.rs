@@ -141,6 +141,19 @@ pub(super) fn s4_long_repair_runs_once() {
     reach(&mut world, "it is stopped", |world| world.holders_of(GROUP).is_empty());
 }
 
+/// S6: the other members have the disk, but the coordinator could not activate its own view.
+pub(super) fn s6_coordinator_without_a_disk_proposes_no_configuration() {
+    let mut world = running_in(Options { data_disks: 2, ..Options::calm(3, true) }, &[web(&[2, 3])]);
+    let before = led_by(&world, node(1)).unwrap();
+    let leader = before.coordinator().unwrap();
+    world.unplug_disk(leader, 1, true);
+    wait(&mut world, 2 * S);
+    assert_eq!(led_by(&world, leader).unwrap().id, before.id, "not reached: a coordinator without a disk");
+    reconfigure(&mut world, |settings| settings.services[0].restarts = 2);
+    let is_its_change = |view: View| view.config != before.config && view.coordinator() == Some(leader);
+    assert!(!world.run_until(10 * S, |world| led_by(world, leader).is_some_and(is_its_change)));
+}
+
 /// S6: the second disk is dead on all nodes. No view could be activated, so none is proposed.
 pub(super) fn s6_dead_disk_suspends_only_its_services() {
     let specs = [ServiceSpec { disks: DiskSet::of(0), ..web(&[2, 3]) }, db(&[2, 3])];
@@ -512,13 +525,12 @@ pub(super) fn s3_late_order_does_not_cost_the_quorum() {
     let mut world = running_in(Options { timing: TIMING, ..Options::calm(4, false) }, &[web(&[2, 3])]);
     let leader = led_by(&world, node(1)).unwrap().coordinator().unwrap();
     assert_eq!(leader, node(1), "not reached: a coordinator that is neither owner nor victim");
+    // The coordinator proposes nothing while it misses a member, so only the owner may miss that node already.
+    world.cut(&[node(2)], &[node(4)], true);
+    wait(&mut world, 5 * S);
     wedge(&mut world);
-    let mut rehearsal = world.clone();
-    pause_at(&mut rehearsal, leader, proposes);
-    world.run_to(rehearsal.now() - 2 * S);
-    world.power_off(node(4));
     pause_at(&mut world, leader, proposes);
-    wait(&mut world, 2 * S);
+    world.power_off(node(4));
     world.resume(leader);
     expect_resets(&mut world, 0);
 }
