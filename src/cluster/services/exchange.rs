@@ -294,9 +294,6 @@ impl Services {
         let Amendment { by, request, .. } = last;
         effects.log(ServiceEvent::Amended(last));
         self.request.take_if(|(own, _)| (cx.me, *own) == (by, request));
-        if (request.verb, request.node) == (Verb::Drain, Some(cx.me)) {
-            self.supervisor.instances.iter_mut().for_each(|instance| instance.leave_to_operator(request.force));
-        }
         if let Some(service) = cx.specs.iter().position(|spec| spec.id == request.service)
             && request.verb.forgets_failures()
         {

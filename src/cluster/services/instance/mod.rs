@@ -456,7 +456,7 @@ impl Instance {
     }
 
     /// Rule V3: an operator has caused the next stop, and decides whether it may reset the node.
-    pub fn leave_to_operator(&mut self, force: bool) {
+    fn leave_to_operator(&mut self, force: bool) {
         if self.is_owned() || (force && self.state == State::Stuck) {
             self.stopping.on_stuck = if force { OnStuck::Reset } else { OnStuck::Ask };
         }
