@@ -254,11 +254,11 @@ impl Unit<'_> {
             .split_once(' ')
             .is_some_and(|(id, pid)| id == unit.get("InvocationID") && !matches!(pid, NO_PROCESS | AWAITED_PROCESS));
         let found = |main| {
+            cx.remember(|memory| memory.lacks_daemon = false);
             if unit.may_only_prepare() {
                 return Ok(AWAITED_PROCESS);
             }
             cx.remember_contained(true);
-            cx.remember(|memory| memory.lacks_daemon = false);
             Ok(main)
         };
         if unit.get("MainPID") != NO_PROCESS {
