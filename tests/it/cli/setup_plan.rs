@@ -132,7 +132,7 @@ fn problems_and_steps_are_as_in_the_table() {
         let label = |fatal| if fatal { "PROBLEM" } else { "WARNING" };
         let problems = plan.problems.iter().map(|problem| format!("{} {}", label(problem.fatal), problem.text));
         let all: Vec<_> = problems.chain(plan.steps.iter().filter(|_| !plan.is_refused()).map(title)).collect();
-        if all.is_empty() { "nothing".into() } else { all.join("; ").replace(VERSION, "VERSION") }
+        if all.is_empty() { "nothing".into() } else { without_version(&all.join("; ")) }
     });
 }
 
@@ -185,7 +185,7 @@ fn files_and_commands_are_as_recorded() {
             text += &format!("\n== {}\n{}\n", title(step), script(step, &world.surveys()));
         }
     }
-    golden("setup.txt", &text.replace(VERSION, "VERSION"));
+    golden("setup.txt", &without_version(&text));
 }
 
 #[test]
@@ -243,4 +243,9 @@ fn a_new_disk_is_named_by_its_wwid() {
         world.change(&format!("edit [qdisk] -> [[data]]\ndevice = '{given}'\n[qdisk]"));
         assert_eq!(world.decide("").0.cluster.unwrap().data[1].device, want);
     }
+}
+
+/// The text with a word in place of the version, whose digits may also be part of an IP address.
+fn without_version(text: &str) -> String {
+    text.replace(&format!(" {VERSION}"), " VERSION")
 }
