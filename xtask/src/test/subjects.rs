@@ -120,7 +120,12 @@ impl Subject {
 
 /// The subjects of these files.
 pub fn touched(files: &[String]) -> impl Iterator<Item = &'static Subject> {
-    SUBJECTS.iter().filter(|subject| files.iter().any(|file| has(subject.paths, file)))
+    SUBJECTS.iter().filter(|subject| files.iter().any(|file| has(subject.paths, file) && !is_unit_test(file)))
+}
+
+/// Only `unit` compiles such a file.
+fn is_unit_test(file: &str) -> bool {
+    file.starts_with("src/") && file.ends_with("/tests.rs")
 }
 
 /// Everything but documents and tests.
@@ -157,6 +162,7 @@ mod tests {
             ("dist/cockpit/root/main.js", [true, false, false]),
             ("src/resource/mount.rs", [true, false, true]),
             ("src/cluster/rules/paxos.rs", [true, true, false]),
+            ("src/agent/services/tests.rs", [true, false, false]),
             ("tests/sim/src/check/keys.rs", [false, true, false]),
             ("Cargo.lock", [true, true, true]),
         ] {

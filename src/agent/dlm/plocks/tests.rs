@@ -55,7 +55,9 @@ impl Kernel {
 
     fn receive(&self) -> Info {
         let mut info = Info::new_zeroed();
-        self.0.recv(info.as_mut_bytes()).expect("an answer");
+        // On a socket with a time limit, any signal to the process interrupts the call.
+        let receive = || rustix::io::read(&self.0, info.as_mut_bytes());
+        rustix::io::retry_on_intr(receive).expect("an answer");
         info
     }
 
