@@ -51,25 +51,19 @@ fn a_disk_without_a_header_and_with_few_slots_is_formatted_again() {
     }
 }
 
-/// One of two nodes is paused in its shutdown until the faults end. It would then lend its vote for two minutes.
 #[test]
-fn the_leave_of_a_paused_node_does_not_outlast_the_faults() {
-    let report = play_as_drawn(Options::draw(10100500));
-    assert!(report.violation.is_none(), "{report}");
-}
-
-/// The view that thaws a service is committed. Its coordinator is restored, and proposes another one of that name.
-#[test]
-fn a_request_outlasts_the_restore_of_its_coordinator() {
-    let report = play_as_drawn(Options::draw(10106851));
-    assert!(report.violation.is_none(), "{report}");
-}
-
-/// The stop was typed without quorum, while a thaw of another service was still pending on that node.
-#[test]
-fn a_stop_that_waits_behind_another_request_is_a_reason() {
-    let report = play_as_drawn(Options::draw(10114975));
-    assert!(report.violation.is_none(), "{report}");
+fn seeds_that_misled_the_simulator_hold() {
+    for seed in [
+        // One of two nodes is paused in its shutdown until the faults end. It would then lend its vote for two minutes.
+        10100500,
+        // The view that thaws a service is committed. Its coordinator is restored, and proposes another of that name.
+        10106851,
+        // A stop is typed without quorum, while a thaw of another service is still pending on that node.
+        10114975,
+    ] {
+        let report = play_as_drawn(Options::draw(seed));
+        assert!(report.violation.is_none(), "{report}");
+    }
 }
 
 /// Each of two restores overwrites one copy of the machine's slot, so nothing reveals the second.
