@@ -125,6 +125,11 @@ impl Cgroup {
         own.chain(self.children().iter().flat_map(Cgroup::processes)).collect()
     }
 
+    /// True if one of its processes waits for TCP connections.
+    pub fn has_listener(&self) -> bool {
+        self.processes().into_iter().any(listens)
+    }
+
     /// Removes it with the cgroups below it. The kernel refuses that for those that have processes.
     pub fn remove(&self) {
         self.children().iter().for_each(Cgroup::remove);
@@ -144,6 +149,19 @@ impl Drop for Visit {
         // This succeeds only if the programs have left nothing there.
         let _ = fs::remove_dir(&self.cgroup.0);
     }
+}
+
+/// The tables are those of the process's own network namespace (Linux, Documentation/networking/proc_net_tcp.rst).
+fn listens(pid: Pid) -> bool {
+    const LISTEN: &str = "0A";
+    let process = Path::new("/proc").join(pid.as_raw_pid().to_string());
+    let files = fs::read_dir(process.join("fd")).into_iter().flatten().flatten();
+    let open: Vec<PathBuf> = files.filter_map(|file| fs::read_link(file.path()).ok()).collect();
+    let tables = ["net/tcp", "net/tcp6"].map(|table| fs::read_to_string(process.join(table)).unwrap_or_default());
+    tables.concat().lines().any(|line| {
+        let mut fields = line.split_ascii_whitespace();
+        fields.nth(3) == Some(LISTEN) && fields.nth(5).is_some_and(|it| open.contains(&format!("socket:[{it}]").into()))
+    })
 }
 
 /// The name ends in a number, so that systemd does not take it for that of a unit.

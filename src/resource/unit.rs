@@ -116,12 +116,19 @@ impl Properties {
         matches!(self.get("Type"), "notify" | "dbus") || !self.get("PIDFile").is_empty()
     }
 
-    /// True while the processes of a unit that declares no daemon may be meant to end, as sm-notify is.
+    /// True while the processes of a unit that declares no daemon may be meant to end, as sm-notify is. A process
+    /// that waits for clients is a daemon, however young it is.
     fn may_only_prepare(&self) -> bool {
         let active_s = self.get("ActiveEnterTimestampMonotonic").parse().map_or(0, |us: i64| us / 1_000_000);
         self.get("RemainAfterExit") == "yes"
             && !matches!(self.get("Type"), "forking" | "notify" | "dbus")
             && clock_gettime(ClockId::Monotonic).tv_sec < active_s + PREPARATION_S
+            && !self.has_listener()
+    }
+
+    fn has_listener(&self) -> bool {
+        let path = self.get("ControlGroup");
+        !path.is_empty() && Cgroup::at(path).is_some_and(|cgroup| cgroup.has_listener())
     }
 
     /// Runs the action `status`, if the unit was made of an init script that has one.
