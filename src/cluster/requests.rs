@@ -53,8 +53,6 @@ pub enum Impediment {
     NoDisk(u8),
     /// This data disk has a key of another cluster, which may be that of a node outside the view.
     ForeignKey(u8),
-    /// This member receives no large frames, so it would miss the plans for the services.
-    LargeFrames(NodeId),
 }
 
 /// Why a data disk cannot be given up.

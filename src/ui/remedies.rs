@@ -169,7 +169,7 @@ pub const fn remedy(trouble: Trouble) -> Remedy {
         ),
         Trouble::LargeFrames => (
             "Check the MTU of each network interface and switch port.",
-            "Heartbeats arrive, but packets of 1400 bytes do not. A failover needs such packets.",
+            "Heartbeats arrive, but packets of 1400 bytes do not. File locks and clients can hang.",
             "network.md",
         ),
         Trouble::Paths => (

@@ -3,6 +3,7 @@
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::pieces::Piece;
 use crate::base::directives::ServiceRequest;
 use crate::base::limits::{BLOB_BYTES_MAX, PAGE_LOCKSPACES_MAX, SERVICES_MAX};
 use crate::base::service::{Plan, ServiceId, ServiceReport, State};
@@ -160,6 +161,10 @@ pub enum Message {
     NodeFailure(NodeFailure),
     /// Fills a frame of the largest size, once a second. It shows a link that drops only large frames.
     Padding(Padding),
+    /// The receiver's padded frames do not arrive, so it should send long messages in pieces. Sent once a second.
+    PiecesAsk,
+    /// A part of a long message.
+    Piece(Piece),
 }
 
 /// As many zeros as fit into a frame, beside the byte that names the message.
@@ -190,8 +195,7 @@ pub struct ServicesReport {
     pub version: u32,
     /// The plan that the sender follows. It starts nothing by an earlier one.
     pub plan: Plan,
-    /// The services, by their indices in the view's configuration. The unused entries are not sent, so that a link
-    /// which drops large frames and passes a view also passes the report of a usual cluster.
+    /// The services, by their indices in the view's configuration. The unused entries are not sent.
     #[serde(with = "serde_array::trimmed")]
     pub services: [ServiceReport; SERVICES_MAX],
     /// A service that the sender still holds by an outdated definition, and its state (rule S8).

@@ -7,6 +7,7 @@
 pub mod envelope;
 pub mod keys;
 pub mod message;
+pub mod pieces;
 pub mod plocks;
 mod text;
 pub mod verifier;

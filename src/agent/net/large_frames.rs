@@ -1,5 +1,6 @@
 //! Finds the links that drop only large frames. A heartbeat has some 70 bytes, and passes such a link. A promise or a
-//! report on the services has hundreds, and is lost when it is needed.
+//! report on the services has hundreds, and would be lost when it is needed. So the receiver asks for such messages in
+//! pieces.
 
 use crate::base::limits::{NETWORKS_MAX, NODES_MAX};
 use crate::base::{NodeId, NodeSet};
@@ -17,22 +18,37 @@ struct Link {
 }
 
 /// The links to all peers.
-pub struct LargeFrames([[Link; NETWORKS_MAX]; NODES_MAX]);
+pub struct LargeFrames {
+    links: [[Link; NETWORKS_MAX]; NODES_MAX],
+    /// The looks for which each peer's last request for pieces still counts.
+    asked: [u8; NODES_MAX],
+}
 
 impl LargeFrames {
     pub fn new() -> LargeFrames {
-        LargeFrames([[Link::default(); _]; _])
+        LargeFrames { links: [[Link::default(); _]; _], asked: [0; _] }
     }
 
     /// Records a frame with a valid signature.
     pub fn record(&mut self, from: NodeId, network: usize, is_padded: bool) {
-        let link = &mut self.0[from.index()][network];
+        let link = &mut self.links[from.index()][network];
         *link = if is_padded { Link::default() } else { Link { was_heard: true, ..*link } };
+    }
+
+    /// Records that a peer misses the large frames of this node.
+    pub fn record_ask(&mut self, from: NodeId) {
+        self.asked[from.index()] = MISSED_MAX;
+    }
+
+    /// True if the peer has asked for pieces in the last seconds.
+    pub fn wants_pieces(&self, node: NodeId) -> bool {
+        self.asked[node.index()] > 0
     }
 
     /// Call this once a second. Only the peers that are `alive` send padded frames.
     pub fn look(&mut self, alive: NodeSet) {
-        for (node, links) in (0..NODES_MAX).filter_map(NodeId::from_index).zip(&mut self.0) {
+        self.asked = self.asked.map(|looks| looks.saturating_sub(1));
+        for (node, links) in (0..NODES_MAX).filter_map(NodeId::from_index).zip(&mut self.links) {
             for link in links {
                 let missed = if alive.contains(node) { link.missed.saturating_add(link.was_heard.into()) } else { 0 };
                 *link = Link { was_heard: false, missed };
@@ -42,7 +58,7 @@ impl LargeFrames {
 
     /// The peers whose large frames are lost on some network.
     pub fn lost_from(&self) -> NodeSet {
-        let has_failed = |node: &NodeId| self.0[node.index()].iter().any(|link| link.missed >= MISSED_MAX);
+        let has_failed = |node: &NodeId| self.links[node.index()].iter().any(|link| link.missed >= MISSED_MAX);
         (0..NODES_MAX).filter_map(NodeId::from_index).filter(has_failed).collect()
     }
 }
@@ -69,5 +85,16 @@ mod tests {
             });
             assert_eq!(failed, want, "{frames:?}");
         }
+    }
+
+    #[test]
+    fn a_request_for_pieces_counts_for_ten_seconds() {
+        let (peer, mut links) = (NodeId::new(2).unwrap(), LargeFrames::new());
+        links.record_ask(peer);
+        let ended = (1..60).find(|_| {
+            links.look(NodeSet::of(peer));
+            !links.wants_pieces(peer)
+        });
+        assert_eq!(ended, Some(10));
     }
 }

@@ -12,6 +12,8 @@ use crate::drv::net::udp::{self, Socket};
 use crate::drv::os::clock;
 use crate::wire::envelope::MAGIC;
 use crate::wire::keys::KEYS;
+use crate::wire::message::Padding;
+use crate::wire::pieces::{self, Assembly};
 use crate::wire::{self, Drops, Envelope, Key, Keys, Message, Opened, Sequences, Ungreeted, Verifier, seal, sender};
 
 /// The sockets of this node, and the state needed to sign and verify frames.
@@ -35,6 +37,9 @@ pub struct Peers {
     /// When each node was last heard on each network; 0 if never.
     heard_ms: [[u64; NETWORKS_MAX]; NODES_MAX],
     pub(in crate::agent) large_frames: LargeFrames,
+    /// Counts the messages to peers that have asked for pieces.
+    splits: u32,
+    assemblies: [Assembly; NODES_MAX],
 }
 
 /// All that another thread needs to exchange frames with some peers.
@@ -126,6 +131,8 @@ impl Peers {
             signs: [Signs::new(clock::boottime_ms()); NODES_MAX],
             heard_ms: [[0; NETWORKS_MAX]; NODES_MAX],
             large_frames: LargeFrames::new(),
+            splits: 0,
+            assemblies: [Assembly::EMPTY; NODES_MAX],
         })
     }
 
@@ -177,12 +184,26 @@ impl Peers {
     /// Sends a message to each of these nodes, on every common network.
     pub fn send(&mut self, to: NodeSet, incarnation: Incarnation, message: &Message) {
         for node in to.iter() {
-            let envelope = self.envelope(node, incarnation);
-            let envelope = Envelope { to_nonce: self.verifier.address(node), ..envelope };
-            let length =
-                seal(self.verifier.keys_mut().to(node, envelope.sequence), &envelope, message, &mut self.sealed);
-            self.put(node, length);
+            if self.large_frames.wants_pieces(node) {
+                self.splits = self.splits.wrapping_add(1);
+                pieces::split(message, self.splits, &mut |piece| self.send_frame(node, incarnation, piece));
+            } else {
+                self.send_frame(node, incarnation, message);
+            }
         }
+    }
+
+    /// Sends a padded frame to these peers, and asks for pieces where theirs do not arrive. Call this once a second.
+    pub fn try_large_frames(&mut self, alive: NodeSet, incarnation: Incarnation) {
+        alive.iter().for_each(|node| self.send_frame(node, incarnation, &Message::Padding(Padding)));
+        self.large_frames.look(alive);
+        self.send(self.large_frames.lost_from(), incarnation, &Message::PiecesAsk);
+    }
+
+    fn send_frame(&mut self, to: NodeId, incarnation: Incarnation, message: &Message) {
+        let envelope = Envelope { to_nonce: self.verifier.address(to), ..self.envelope(to, incarnation) };
+        let length = seal(self.verifier.keys_mut().to(to, envelope.sequence), &envelope, message, &mut self.sealed);
+        self.put(to, length);
     }
 
     /// Greets the sender of a refused frame from this network. A removed node is answered at its source address,
@@ -248,7 +269,21 @@ impl Peers {
             }
             _ => {}
         }
-        Some(opened.ok())
+        Some(opened.ok().map(|opened| self.assemble(opened)))
+    }
+
+    /// Replaces the last piece of a message by that message.
+    fn assemble(&mut self, opened: Opened) -> Opened {
+        match &opened.message {
+            Message::PiecesAsk => self.large_frames.record_ask(opened.from),
+            Message::Piece(piece)
+                if let Some(message) = self.assemblies[opened.from.index()].add(opened.nonce, piece) =>
+            {
+                return Opened { message, ..opened };
+            }
+            _ => {}
+        }
+        opened
     }
 
     /// The nodes whose frames are refused for a lasting reason.

@@ -15,8 +15,6 @@ use crate::cluster::requests::{DEPARTURES_MAX, Departure};
 use crate::drv::os::{clock, process};
 use crate::ui::messages::WithNames;
 use crate::ui::{AgentEvent, Snapshot};
-use crate::wire::Message;
-use crate::wire::message::Padding;
 
 /// Interval between looks at the health.
 const LOOK_MS: u64 = 1_000;
@@ -101,14 +99,13 @@ impl Agent {
         self.try_large_frames(news.peers);
     }
 
-    /// Sends a padded frame to the peers that are alive, and tells the core if none of theirs arrive.
+    /// Tries the links to the peers that are alive, and tells the core if none of their large frames arrive.
     fn try_large_frames(&mut self, alive: NodeSet) {
         if self.leaving == Leaving::Gone {
             return;
         }
         let Machine { peers, incarnation, .. } = &mut *self.machine;
-        peers.send(alive, *incarnation, &Message::Padding(Padding));
-        peers.large_frames.look(alive);
+        peers.try_large_frames(alive, *incarnation);
         let misses = !alive.is_empty() && alive.is_subset(peers.large_frames.lost_from());
         if misses != self.misses_large_frames {
             self.misses_large_frames = misses;

@@ -91,7 +91,8 @@ impl Node {
             }
             // Handled by the agent.
             Message::ConfigAsk { .. } | Message::ConfigChunk { .. } => {}
-            Message::About { .. } | Message::NodeFailure(_) | Message::Padding(_) => {}
+            Message::About { .. } | Message::NodeFailure(_) => {}
+            Message::Padding(_) | Message::PiecesAsk | Message::Piece(_) => {}
         }
     }
 

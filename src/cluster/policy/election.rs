@@ -222,7 +222,15 @@ fn rank(cx: &Cx, state: &State, policy: &Policy) -> Option<u64> {
 
 /// Would this node, as a coordinator, go on without healthy nodes whose promises it has missed?
 fn would_miss_promises(cx: &Cx, state: &State, node: NodeId, successors: NodeSet) -> bool {
-    prospects::misses_large_frames(cx, state, node) || !successors.is_subset(prospects::heard_by(cx, state, node))
+    misses_large_frames(cx, state, node) || !successors.is_subset(prospects::heard_by(cx, state, node))
+}
+
+/// Does this node receive no large frames from any peer? Promises reach it only if every one of their pieces does.
+fn misses_large_frames(cx: &Cx, state: &State, node: NodeId) -> bool {
+    match node == cx.me() {
+        true => cx.misses_large_frames,
+        false => state.peers.of(node).heartbeat.is_some_and(|last| last.misses_large_frames),
+    }
 }
 
 /// The members that would follow a new coordinator: those that this node or one of its peers hears.

@@ -29,23 +29,6 @@ pub fn impediment(cx: &Cx, state: &State, members: NodeSet) -> Option<Impediment
     blocked.map(|disk| Impediment::ForeignKey(disk.index()))
 }
 
-/// Why no service might start under a new view of these members, although that view would become active.
-pub fn impediment_to_plans(cx: &Cx, state: &State, members: NodeSet) -> Option<Impediment> {
-    // A node that is alone sends nothing.
-    if members.count() < 2 {
-        return None;
-    }
-    members.iter().find(|node| misses_large_frames(cx, state, *node)).map(Impediment::LargeFrames)
-}
-
-/// Does this node receive no large frames from any peer?
-pub fn misses_large_frames(cx: &Cx, state: &State, node: NodeId) -> bool {
-    match node == cx.me() {
-        true => cx.misses_large_frames,
-        false => state.peers.of(node).heartbeat.is_some_and(|last| last.misses_large_frames),
-    }
-}
-
 /// The nodes that this one hears, itself among them, by its last heartbeat.
 pub fn heard_by(cx: &Cx, state: &State, node: NodeId) -> NodeSet {
     match node == cx.me() {
@@ -84,9 +67,6 @@ pub fn may_leave(cx: &Cx, state: &State, view: &View) -> Result<(), RequestRefus
     if let Some(impediment) = impediment(cx, state, staying)
         && !staying.is_empty()
     {
-        return Err(RequestRefused::Impeded(impediment));
-    }
-    if let Some(impediment) = impediment_to_plans(cx, state, staying) {
         return Err(RequestRefused::Impeded(impediment));
     }
     if let Some((one, other)) = broken_link(cx, state, staying) {

@@ -164,12 +164,11 @@ pub fn overview<'a>(cx: &'a Cx, services: &'a Services) -> Option<Overview<'a>> 
 /// Why no view could carry out a request now.
 fn impediment(cx: &Cx, state: &State) -> Option<ServiceRefused> {
     let members = state.member.joined(cx).map_or(NodeSet::EMPTY, |view| view.members);
-    let impediment = prospects::impediment(cx, state, members);
-    impediment.or_else(|| prospects::impediment_to_plans(cx, state, members)).map(|impediment| match impediment {
+    prospects::impediment(cx, state, members).map(|impediment| match impediment {
         Impediment::NoQuorum => ServiceRefused::NoQuorum,
         Impediment::Silent(nodes) => ServiceRefused::Silent(nodes),
         Impediment::NoDisk(disk) => ServiceRefused::NoDisk(disk),
-        Impediment::ForeignKey(_) | Impediment::LargeFrames(_) => ServiceRefused::Impeded(impediment),
+        Impediment::ForeignKey(_) => ServiceRefused::Impeded(impediment),
     })
 }
 

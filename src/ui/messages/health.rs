@@ -182,8 +182,8 @@ pub fn advise(snapshot: &Snapshot<'_>, reason: Reason, emit: Emit<'_>) -> fmt::R
             emit(format_args!("some new settings are not in effect on this node. {}", how_to_restart(snapshot)))
         }
         Trouble::LargeFrames => emit(format_args!(
-            "small packets from {nodes} arrive, but packets of {FRAME_BYTES_MAX} bytes do not, so a failover may hang. \
-             Check the MTU of each network interface and switch port on the way"
+            "small packets from {nodes} arrive, but packets of {FRAME_BYTES_MAX} bytes do not, so file locks and \
+             clients may hang. Check the MTU of each network interface and switch port on the way"
         )),
         Trouble::LockNetwork => emit(format_args!(
             "GFS2 and OCFS2 use only the first network, which is down between this node and {nodes}. Repair the \

@@ -32,12 +32,6 @@ impl Display for WithNames<'_, Impediment> {
                  Remove that key first: see `explain fence-blocked`.",
                 WithNames(snapshot, Disk(disk))
             ),
-            Impediment::LargeFrames(node) => write!(
-                f,
-                "{0} receives no large packets, so a stopped service might not start again. Fix the MTU, or run `node \
-                 leave` on {0}.",
-                snapshot.name(node)
-            ),
         }
     }
 }

@@ -12,6 +12,7 @@ use quorate::base::{
 };
 use quorate::disk::NodeFlags;
 use quorate::wire::envelope::{HEAD_BYTES, TAG_BYTES};
+use quorate::wire::pieces::Piece;
 use quorate::wire::verifier::NOISE_MAX;
 use quorate::wire::{
     DiskReport, Envelope, EvictionRequest, Heartbeat, Key, Keys, LockspaceOrder, LockspaceReport, LockspacesPage,
@@ -134,6 +135,8 @@ fn every_message() -> Vec<(&'static str, Message)> {
             }),
         ),
         ("padding", Message::Padding(quorate::wire::message::Padding)),
+        ("pieces-ask", Message::PiecesAsk),
+        ("piece", Message::Piece(Piece { number: 300, total: 1000, index: 2, bytes: [7; _] })),
     ]
 }
 
@@ -301,16 +304,11 @@ fn the_largest_messages_fit() {
     assert!(longest.iter().all(|&len| len <= FRAME_BYTES_MAX));
 }
 
-/// A member that misses a view is evicted. One that gets the view, and misses the reports, would hold up every start.
 #[test]
-fn a_link_that_passes_a_view_passes_the_reports_of_twelve_services() {
-    let Message::Services(mut report) = services() else { unreachable!() };
-    report.services = Default::default();
-    report.services[..12].fill(ServiceReport { state: State::Running, ..ServiceReport::default() });
-    let frame = sealed(&envelope(1), &Message::Services(report));
-    assert_eq!(verifier().open(&frame).map(|opened| opened.message), Ok(Message::Services(report)));
-    let commit = sealed(&envelope(1), &Message::Commit { view: view(1), phase: Phase::Active });
-    assert!(frame.len() <= commit.len(), "{} and {} bytes", frame.len(), commit.len());
+fn a_piece_passes_a_link_with_an_mtu_of_200() {
+    let piece = Piece { number: u32::MAX, total: FRAME_BYTES_MAX as u16, index: u8::MAX, bytes: [0xff; _] };
+    let ip_and_udp_bytes = 28;
+    assert_eq!(sealed(&envelope(1), &Message::Piece(piece)).len() + ip_and_udp_bytes, 200);
 }
 
 #[test]

@@ -705,16 +705,6 @@ pub(super) fn s6_foreign_key_that_would_block_refuses_commands() {
     assert!(!without_third.request_service(node(1), request(Verb::Restart, 0)));
 }
 
-/// S6: no service starts while a member misses the plans. That member itself may leave.
-pub(super) fn s6_member_that_misses_large_frames_bars_moves() {
-    let mut world = shipped(3, true, &[web(&[2, 1])]);
-    world.report_large_frames(node(3), true);
-    wait(&mut world, 3 * S);
-    assert!(!world.request_service(node(1), request(Verb::Restart, 0)));
-    assert!(!world.type_leave(node(2), Manner::IfHarmless, false));
-    assert!(world.type_leave(node(3), Manner::IfHarmless, false));
-}
-
 /// A node that has lost its router is the last choice, whatever its place in `nodes`.
 pub(super) fn place_node_without_clients_comes_last() {
     let mut world = running_in(Options { heuristics: true, ..Options::calm(3, true) }, &[web(&[2, 3, 1])]);

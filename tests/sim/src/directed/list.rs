@@ -489,7 +489,6 @@ macro_rules! each_directed_scenario {
             i8_node_that_hears_all_members_leads,
             truth_report_from_behind_a_broken_link_counts_for_nothing,
             s6_foreign_key_that_would_block_refuses_commands,
-            s6_member_that_misses_large_frames_bars_moves,
             place_node_without_clients_comes_last,
             place_failback_needs_the_router,
             v4_repair_keeps_every_node_from_starting,
