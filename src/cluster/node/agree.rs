@@ -210,8 +210,11 @@ impl Node {
                     // none would try as long as this node does.
                     return self.leave_or_self_fence(SelfFence::Excluded(id), id, step);
                 }
-                // `poll_membership` finds out whether the base was committed.
-                self.notice_exclusion(id, step);
+                // An abandoned view is still a base if another abandoned one was built on it, but has evicted no node.
+                if !self.state.acceptor.is_abandoned(id) {
+                    // `poll_membership` finds out whether the base was committed.
+                    self.notice_exclusion(id, step);
+                }
             }
         }
     }

@@ -66,6 +66,13 @@ fn seeds_that_misled_the_simulator_hold() {
     }
 }
 
+/// One abandoned view is the base of another. A node that the first one excludes knows of both, and wins a term.
+#[test]
+fn an_abandoned_base_resets_no_node() {
+    let report = play_as_drawn(Options::draw(10502070));
+    assert!(report.violation.is_none(), "{report}");
+}
+
 /// Each of two restores overwrites one copy of the machine's slot, so nothing reveals the second.
 #[test]
 fn two_restores_in_a_row_may_go_unnoticed() {
