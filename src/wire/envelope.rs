@@ -33,7 +33,7 @@ pub const VERSION: u8 = 2;
 pub const HEAD_BYTES: usize = 36;
 /// Largest encoded message in bytes.
 pub const MESSAGE_BYTES_MAX: usize = FRAME_BYTES_MAX - HEAD_BYTES - TAG_BYTES;
-const _: () = assert!(super::message::PADDING.len() + 1 == MESSAGE_BYTES_MAX, "the padding fills a frame");
+const _: () = assert!(super::message::PADDING.len() + 2 == MESSAGE_BYTES_MAX, "the padding fills a frame");
 
 /// Sender, receiver and session of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

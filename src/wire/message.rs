@@ -160,18 +160,21 @@ pub enum Message {
     /// The sender's last words, or a record that the receiver may lack.
     NodeFailure(NodeFailure),
     /// Fills a frame of the largest size, once a second. It shows a link that drops only large frames.
-    Padding(Padding),
-    /// The receiver's padded frames do not arrive, so it should send long messages in pieces. Sent once a second.
-    PiecesAsk,
+    Padded {
+        /// The receiver's padded frames arrive, so it need not send long messages in pieces.
+        gets_yours: bool,
+        /// The rest of the frame.
+        padding: Padding,
+    },
     /// A part of a long message.
     Piece(Piece),
 }
 
-/// As many zeros as fit into a frame, beside the byte that names the message.
+/// As many zeros as fit into a frame, beside the other two bytes of `Message::Padded`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Padding;
 
-pub(super) const PADDING: [u8; 1331] = [0; _];
+pub(super) const PADDING: [u8; 1330] = [0; _];
 
 impl Serialize for Padding {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

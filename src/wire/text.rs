@@ -115,8 +115,7 @@ impl fmt::Display for Message {
             Message::Services(report) => {
                 write!(f, "services {} under {}, plan {}", report.version, report.view, report.plan.number)
             }
-            Message::Padding(_) => f.write_str("padding"),
-            Message::PiecesAsk => f.write_str("ask for pieces"),
+            Message::Padded { gets_yours, .. } => write!(f, "padded, gets yours: {gets_yours}"),
             Message::Piece(piece) => write!(f, "piece {} of message {}", piece.index, piece.number),
             Message::About { version, failures } => write!(f, "about: version {version}, failures {failures:08x}"),
             Message::NodeFailure(failure) => write!(f, "failure of {} in {}", failure.node, failure.incarnation),

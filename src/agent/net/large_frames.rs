@@ -1,12 +1,23 @@
 //! Finds the links that drop only large frames. A heartbeat has some 70 bytes, and passes such a link. A promise or a
-//! report on the services has hundreds, and would be lost when it is needed. So the receiver asks for such messages in
-//! pieces.
+//! report on the services has hundreds, and would be lost when it is needed. So such messages travel in pieces, unless
+//! the receiver has just said that it gets large frames.
 
 use crate::base::limits::{NETWORKS_MAX, NODES_MAX};
 use crate::base::{NodeId, NodeSet};
 
 /// A link has failed when so many padded frames in a row are missing.
 const MISSED_MAX: u8 = 10;
+/// A padded frame vouches for its link for so many looks. With fewer, the phases of two nodes' timers would matter.
+const FRESH_LOOKS: u8 = 2;
+
+/// The last padded frame of one peer, on any network.
+#[derive(Debug, Clone, Copy, Default)]
+struct Word {
+    /// The looks for which it still counts.
+    looks: u8,
+    /// The peer was getting the padded frames of this node.
+    gets_ours: bool,
+}
 
 /// The frames of one peer on one network.
 #[derive(Debug, Clone, Copy, Default)]
@@ -20,13 +31,12 @@ struct Link {
 /// The links to all peers.
 pub struct LargeFrames {
     links: [[Link; NETWORKS_MAX]; NODES_MAX],
-    /// The looks for which each peer's last request for pieces still counts.
-    asked: [u8; NODES_MAX],
+    words: [Word; NODES_MAX],
 }
 
 impl LargeFrames {
     pub fn new() -> LargeFrames {
-        LargeFrames { links: [[Link::default(); _]; _], asked: [0; _] }
+        LargeFrames { links: [[Link::default(); _]; _], words: [Word::default(); _] }
     }
 
     /// Records a frame with a valid signature.
@@ -35,19 +45,24 @@ impl LargeFrames {
         *link = if is_padded { Link::default() } else { Link { was_heard: true, ..*link } };
     }
 
-    /// Records that a peer misses the large frames of this node.
-    pub fn record_ask(&mut self, from: NodeId) {
-        self.asked[from.index()] = MISSED_MAX;
+    /// Records what a padded frame says.
+    pub fn record_word(&mut self, from: NodeId, gets_ours: bool) {
+        self.words[from.index()] = Word { looks: FRESH_LOOKS, gets_ours };
     }
 
-    /// True if the peer has asked for pieces in the last seconds.
-    pub fn wants_pieces(&self, node: NodeId) -> bool {
-        self.asked[node.index()] > 0
+    /// True if a large frame of this peer has just arrived.
+    pub fn come_from(&self, node: NodeId) -> bool {
+        self.words[node.index()].looks > 0
+    }
+
+    /// True if this peer has just said that the large frames of this node arrive.
+    pub fn reach(&self, node: NodeId) -> bool {
+        self.come_from(node) && self.words[node.index()].gets_ours
     }
 
     /// Call this once a second. Only the peers that are `alive` send padded frames.
     pub fn look(&mut self, alive: NodeSet) {
-        self.asked = self.asked.map(|looks| looks.saturating_sub(1));
+        self.words.iter_mut().for_each(|word| word.looks = word.looks.saturating_sub(1));
         for (node, links) in (0..NODES_MAX).filter_map(NodeId::from_index).zip(&mut self.links) {
             for link in links {
                 let missed = if alive.contains(node) { link.missed.saturating_add(link.was_heard.into()) } else { 0 };
@@ -88,13 +103,15 @@ mod tests {
     }
 
     #[test]
-    fn a_request_for_pieces_counts_for_ten_seconds() {
-        let (peer, mut links) = (NodeId::new(2).unwrap(), LargeFrames::new());
-        links.record_ask(peer);
-        let ended = (1..60).find(|_| {
-            links.look(NodeSet::of(peer));
-            !links.wants_pieces(peer)
-        });
-        assert_eq!(ended, Some(10));
+    fn only_a_fresh_word_of_the_peer_lets_large_frames_go() {
+        let peer = NodeId::new(2).unwrap();
+        for (word, looks, want) in
+            [(None, 0, false), (Some(false), 0, false), (Some(true), 1, true), (Some(true), 2, false)]
+        {
+            let mut links = LargeFrames::new();
+            word.into_iter().for_each(|gets_ours| links.record_word(peer, gets_ours));
+            (0..looks).for_each(|_| links.look(NodeSet::of(peer)));
+            assert_eq!(links.reach(peer), want, "{word:?} after {looks} looks");
+        }
     }
 }

@@ -37,7 +37,7 @@ pub struct Peers {
     /// When each node was last heard on each network; 0 if never.
     heard_ms: [[u64; NETWORKS_MAX]; NODES_MAX],
     pub(in crate::agent) large_frames: LargeFrames,
-    /// Counts the messages to peers that have asked for pieces.
+    /// Counts the messages that may have been sent in pieces.
     splits: u32,
     assemblies: [Assembly; NODES_MAX],
 }
@@ -184,20 +184,22 @@ impl Peers {
     /// Sends a message to each of these nodes, on every common network.
     pub fn send(&mut self, to: NodeSet, incarnation: Incarnation, message: &Message) {
         for node in to.iter() {
-            if self.large_frames.wants_pieces(node) {
+            if self.large_frames.reach(node) {
+                self.send_frame(node, incarnation, message);
+            } else {
                 self.splits = self.splits.wrapping_add(1);
                 pieces::split(message, self.splits, &mut |piece| self.send_frame(node, incarnation, piece));
-            } else {
-                self.send_frame(node, incarnation, message);
             }
         }
     }
 
-    /// Sends a padded frame to these peers, and asks for pieces where theirs do not arrive. Call this once a second.
+    /// Sends a padded frame to each of these peers. Call this once a second.
     pub fn try_large_frames(&mut self, alive: NodeSet, incarnation: Incarnation) {
-        alive.iter().for_each(|node| self.send_frame(node, incarnation, &Message::Padding(Padding)));
+        for node in alive.iter() {
+            let padded = Message::Padded { gets_yours: self.large_frames.come_from(node), padding: Padding };
+            self.send_frame(node, incarnation, &padded);
+        }
         self.large_frames.look(alive);
-        self.send(self.large_frames.lost_from(), incarnation, &Message::PiecesAsk);
     }
 
     fn send_frame(&mut self, to: NodeId, incarnation: Incarnation, message: &Message) {
@@ -272,10 +274,10 @@ impl Peers {
         Some(opened.ok().map(|opened| self.assemble(opened)))
     }
 
-    /// Replaces the last piece of a message by that message.
+    /// Notes what a padded frame says, and replaces the last piece of a message by that message.
     fn assemble(&mut self, opened: Opened) -> Opened {
         match &opened.message {
-            Message::PiecesAsk => self.large_frames.record_ask(opened.from),
+            Message::Padded { gets_yours, .. } => self.large_frames.record_word(opened.from, *gets_yours),
             Message::Piece(piece)
                 if let Some(message) = self.assemblies[opened.from.index()].add(opened.nonce, piece) =>
             {

@@ -484,7 +484,7 @@ impl Agent {
                     Some(Some(Opened { from, incarnation, nonce, message })) => match &message {
                         Message::ConfigAsk { .. } | Message::ConfigChunk { .. } => self.config_frame(from, &message),
                         Message::About { version, failures } => self.gossip.hear(from, *version, *failures),
-                        Message::Padding(_) | Message::PiecesAsk | Message::Piece(_) => {}
+                        Message::Padded { .. } | Message::Piece(_) => {}
                         Message::NodeFailure(failure) => self.gossip.learn(*failure),
                         message => self.step(Event::Frame { from, incarnation, nonce, message }),
                     },

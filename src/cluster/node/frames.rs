@@ -92,7 +92,7 @@ impl Node {
             // Handled by the agent.
             Message::ConfigAsk { .. } | Message::ConfigChunk { .. } => {}
             Message::About { .. } | Message::NodeFailure(_) => {}
-            Message::Padding(_) | Message::PiecesAsk | Message::Piece(_) => {}
+            Message::Padded { .. } | Message::Piece(_) => {}
         }
     }
 

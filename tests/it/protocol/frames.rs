@@ -134,8 +134,7 @@ fn every_message() -> Vec<(&'static str, Message)> {
                 restart_s: Some(1_795_361_420),
             }),
         ),
-        ("padding", Message::Padding(quorate::wire::message::Padding)),
-        ("pieces-ask", Message::PiecesAsk),
+        ("padded", Message::Padded { gets_yours: true, padding: quorate::wire::message::Padding }),
         ("piece", Message::Piece(Piece { number: 300, total: 1000, index: 2, bytes: [7; _] })),
     ]
 }
