@@ -256,6 +256,7 @@ pub struct Service {
 pub enum ServiceState {
     Running,
     Stuck,
+    Unknown,
     #[default]
     #[serde(other)]
     Other,

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::api::report::{Nodes, Services};
+use crate::api::report::{Nodes, ServiceState, Services};
 use crate::config::Cluster;
 use crate::config::service::{Kind, Required, Service, in_network};
 use crate::drv::net::rtnetlink;
@@ -67,7 +67,11 @@ fn effect(old: &Service, new: &Service, index: usize, next: &Cluster, present: &
     let when = if frozen { "is frozen; once thawed, it " } else { "" };
     let Some(owner) = owner_of(new, present) else {
         let enabled = state.is_none_or(|state| state.enabled);
-        return (enabled && (changed || moves)).then(|| format!("{when}will be started if a node can run it"));
+        let effect = match state.is_some_and(|state| state.state == ServiceState::Unknown) {
+            true => "may be restarted or moved; this node does not know where the service runs",
+            false => "will be started if a node can run it",
+        };
+        return (enabled && (changed || moves)).then(|| format!("{when}{effect}"));
     };
     let rank = new.nodes.iter().position(|id| next.node(*id).is_some_and(|node| node.name == owner));
     // Of two services that must part, the later one moves.

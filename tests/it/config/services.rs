@@ -217,6 +217,7 @@ fn the_preview_names_every_start_stop_and_move() {
     let moved = json.replace("null", "\"my-vm1\"");
     let waiting = json.replace("\"my-vm1\"", "null");
     let stopped = waiting.replace("true", "false");
+    let unknown = waiting.replace("\"owner\"", "\"state\":\"unknown\",\"owner\"");
     let failback = "nodes = ['my-vm2', 'my-vm1']\nfailback = true";
     assert_eq!(reported(&service("b", 2, ""), json), "");
     let warned = json.replace("null", "null,\"warned\":[2]");
@@ -227,6 +228,7 @@ fn the_preview_names_every_start_stop_and_move() {
         (service("b", 3, ""), json, "Service b will be restarted, because its resources change"),
         (service("b", 3, ""), &frozen, "Service b is frozen; once thawed, it will be restarted"),
         (service("b", 3, ""), &waiting, "Service b will be started if"),
+        (service("b", 3, ""), &unknown, "Service b may be restarted"),
         (service("b", 3, ""), &stopped, "No running service"),
         (service("b", 2, "nodes = ['my-vm2']"), json, "Service b will be stopped on my-vm1, which is no longer listed"),
         (service("b", 2, "nodes = ['my-vm2', 'my-vm1']"), json, "No running service"),
