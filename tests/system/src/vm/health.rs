@@ -18,6 +18,8 @@ use super::Run;
 
 /// Longer than the grace time of each fault here, on a busy host.
 const TOLD_WITHIN: Duration = Duration::from_secs(150);
+/// The health adds up the times of a fault that returns within a minute. No report shows when it has forgotten one.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(62);
 const NODES: [u8; 3] = [1, 2, 3];
 
 /// A service that stays on node 2 or 3, and forgets a failed disk as soon as it may.
@@ -200,6 +202,8 @@ fn reset_by_hand(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
 
 /// No datagram arrives, so only pstore has the words.
 fn cut_off(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
+    // Four fences in a row block the storage for so long that this is rightly critical.
+    std::thread::sleep(FORGOTTEN_AFTER);
     reset(story, watch, 2, "lost contact", &|| watch.lab.split(&[&[1, 3], &[2]]))
 }
 
