@@ -84,6 +84,12 @@ fn may_stay(overview: &Overview<'_>, service: usize, node: NodeId) -> Result<(),
     if !writers.is_empty() && !keeps_its_mounts(overview, service, node) {
         return Err(Blocked::Held(writers));
     }
+    // V4: a request makes the writer's node probe again, which does not end the writer.
+    let has_had_writer = |other: &NodeId| *other != node && overview.report(service, *other).has_writer;
+    let probing: NodeSet = overview.unsure(service).iter().filter(has_had_writer).collect();
+    if !probing.is_empty() && !keeps_its_mounts(overview, service, node) {
+        return Err(Blocked::Unsure(probing));
+    }
     // V4. By S2, a finding that is not confirmed yet lets the owner restart a daemon, but mount nothing.
     let others = overview.owners(service).without(NodeSet::of(node));
     if others.is_empty() || (!is_in_conflict(overview, service) && keeps_its_mounts(overview, service, node)) {

@@ -781,6 +781,23 @@ pub(super) fn v4_repair_keeps_the_owner_from_trying_again() {
     arrives(&mut world, 2);
 }
 
+/// V4: as before, and an operator asks for a start. The node with the repair is slow to probe again.
+pub(super) fn v4_repair_outlasts_a_request() {
+    let mut world = running(&[web(&[2])]);
+    world.add_defect(Defect::Fails(Start), set(&[2]), MOUNT, 60 * S);
+    command(&mut world, Verb::Restart, 0);
+    wait(&mut world, 10 * S);
+    world.add_defect(Defect::Written, set(&[3]), MOUNT, FOREVER);
+    wait(&mut world, 100 * S);
+    world.add_defect(Defect::Hangs(Probe), set(&[3]), GROUP, 3 * S);
+    command(&mut world, Verb::Start, 0);
+    wait(&mut world, 30 * S);
+    assert!(world.holders_of(MOUNT).is_empty());
+    world.repair_resources();
+    wait(&mut world, 60 * S);
+    arrives(&mut world, 2);
+}
+
 /// V4: an operator has unmounted the file system of a frozen service for fsck, and thaws it too early.
 pub(super) fn v4_repair_on_the_owner_resets_no_node() {
     let mut world = running(&[web(&[2, 3])]);
