@@ -767,13 +767,19 @@ pub(super) fn v4_repair_outlasts_an_obstacle_of_its_node() {
     }
 }
 
-/// V4: the only node of a service keeps its volume group, and repeats a mount that fails. Another node repairs it.
-pub(super) fn v4_repair_keeps_the_owner_from_trying_again() {
+/// Node 2 repeats a mount that fails, and a program on node 3 has begun to write to the device.
+fn repair_beside_a_retrying_owner() -> World {
     let mut world = running(&[web(&[2])]);
     world.add_defect(Defect::Fails(Start), set(&[2]), MOUNT, 60 * S);
     command(&mut world, Verb::Restart, 0);
     wait(&mut world, 10 * S);
     world.add_defect(Defect::Written, set(&[3]), MOUNT, FOREVER);
+    world
+}
+
+/// V4: the only node of a service keeps its volume group, and repeats a mount that fails. Another node repairs it.
+pub(super) fn v4_repair_keeps_the_owner_from_trying_again() {
+    let mut world = repair_beside_a_retrying_owner();
     wait(&mut world, 200 * S);
     assert!(world.holders_of(MOUNT).is_empty() && world.holders_of(GROUP) == set(&[2]));
     world.repair_resources();
@@ -783,11 +789,7 @@ pub(super) fn v4_repair_keeps_the_owner_from_trying_again() {
 
 /// V4: as before, and an operator asks for a start. The node with the repair is slow to probe again.
 pub(super) fn v4_repair_outlasts_a_request() {
-    let mut world = running(&[web(&[2])]);
-    world.add_defect(Defect::Fails(Start), set(&[2]), MOUNT, 60 * S);
-    command(&mut world, Verb::Restart, 0);
-    wait(&mut world, 10 * S);
-    world.add_defect(Defect::Written, set(&[3]), MOUNT, FOREVER);
+    let mut world = repair_beside_a_retrying_owner();
     wait(&mut world, 100 * S);
     world.add_defect(Defect::Hangs(Probe), set(&[3]), GROUP, 3 * S);
     command(&mut world, Verb::Start, 0);
