@@ -24,6 +24,8 @@ pub(crate) const OWNED: &str = "/run/quorate/own";
 const NO_PROCESS: &str = "0";
 /// In such a file, that of a unit whose daemon systemd cannot name. Each check then has to ask systemd.
 const UNKNOWN_PROCESS: &str = "unknown";
+/// As `UNKNOWN_PROCESS`, if a process of the unit was seen to wait for clients. Only such a process is the daemon then.
+const LISTENING_PROCESS: &str = "listening";
 /// In such a file, that of a unit whose daemon may still come. Each check has to ask systemd too.
 const AWAITED_PROCESS: &str = "awaited";
 /// Matches systemd's message "Failed with result ..." (SD_MESSAGE_UNIT_FAILURE_RESULT in sd-messages.h).
@@ -116,14 +118,12 @@ impl Properties {
         matches!(self.get("Type"), "notify" | "dbus") || !self.get("PIDFile").is_empty()
     }
 
-    /// True while the processes of a unit that declares no daemon may be meant to end, as sm-notify is. A process
-    /// that waits for clients is a daemon, however young it is.
+    /// True while the processes of a unit that declares no daemon may be meant to end, as sm-notify is.
     fn may_only_prepare(&self) -> bool {
         let active_s = self.get("ActiveEnterTimestampMonotonic").parse().map_or(0, |us: i64| us / 1_000_000);
         self.get("RemainAfterExit") == "yes"
             && !matches!(self.get("Type"), "forking" | "notify" | "dbus")
             && clock_gettime(ClockId::Monotonic).tv_sec < active_s + PREPARATION_S
-            && !self.has_listener()
     }
 
     fn has_listener(&self) -> bool {
@@ -257,41 +257,52 @@ impl Unit<'_> {
     /// was seen in this invocation. Any other missing daemon is a doubt.
     fn daemon<'u>(&self, unit: &'u Properties, cx: &Context<'_>) -> Result<&'u str, Fault> {
         let seen = fs::read_to_string(self.own_file()).unwrap_or_default();
-        let had_daemon = seen
-            .split_once(' ')
-            .is_some_and(|(id, pid)| id == unit.get("InvocationID") && !matches!(pid, NO_PROCESS | AWAITED_PROCESS));
+        let as_before = match seen.split_once(' ').filter(|(id, _)| *id == unit.get("InvocationID")) {
+            None | Some((_, NO_PROCESS | AWAITED_PROCESS)) => AWAITED_PROCESS,
+            Some((_, LISTENING_PROCESS)) => LISTENING_PROCESS,
+            Some(_) => UNKNOWN_PROCESS,
+        };
+        let had_daemon = as_before != AWAITED_PROCESS;
         let found = |main| {
             cx.remember(|memory| memory.lacks_daemon = false);
-            if unit.may_only_prepare() {
+            // A process that waits for clients is a daemon, however young it is.
+            if unit.may_only_prepare() && !unit.has_listener() {
                 return Ok(AWAITED_PROCESS);
             }
             cx.remember_contained(true);
             Ok(main)
         };
+        let missing = || {
+            cx.remember(|memory| memory.lacks_daemon = true);
+            Ok(as_before)
+        };
+        let among_processes = || match unit.has_listener() {
+            true => found(LISTENING_PROCESS),
+            // A helper, such as a log rotator, may outlive its server.
+            false if as_before == LISTENING_PROCESS => missing(),
+            false => found(UNKNOWN_PROCESS),
+        };
         if unit.get("MainPID") != NO_PROCESS {
             return found(unit.get("MainPID"));
         }
-        let as_before = if had_daemon { UNKNOWN_PROCESS } else { AWAITED_PROCESS };
         match unit.get("SubState") {
-            "running" => return found(UNKNOWN_PROCESS),
+            "running" => return among_processes(),
             "exited" => {}
             // A reload has processes of its own, and may stop the daemon for a moment.
             _ => return Ok(as_before),
         }
         let has_ended = || cx.fault(Fault::NotRunning, format_args!("{} is active, but its daemon has ended", self.0));
         match unit.ask_init_script(cx) {
-            Some(Ok(_)) => return found(UNKNOWN_PROCESS),
-            Some(Err(Fault::Exit(1..=3))) if had_daemon => return Err(has_ended()),
-            Some(Err(Fault::Exit(1..=3))) => {}
-            Some(Err(_)) => return Ok(as_before),
-            None if had_daemon && unit.names_its_daemon() => return Err(has_ended()),
-            None if unit.has_processes(cx) == Ok(true) => return found(UNKNOWN_PROCESS),
+            Some(Ok(_)) => found(UNKNOWN_PROCESS),
+            Some(Err(Fault::Exit(1..=3))) if had_daemon => Err(has_ended()),
+            Some(Err(Fault::Exit(1..=3))) => missing(),
+            Some(Err(_)) => Ok(as_before),
+            None if had_daemon && unit.names_its_daemon() => Err(has_ended()),
+            None if unit.has_processes(cx) == Ok(true) => among_processes(),
             // Many units only do something once. An earlier start on this node would have shown a daemon.
-            None if !had_daemon && cx.memory().contained_ms.is_none() => return Ok(NO_PROCESS),
-            None => {}
+            None if !had_daemon && cx.memory().contained_ms.is_none() => Ok(NO_PROCESS),
+            None => missing(),
         }
-        cx.remember(|memory| memory.lacks_daemon = true);
-        Ok(as_before)
     }
 
     /// True if the invocation that was last seen active still has its main process. Much cheaper than systemctl.

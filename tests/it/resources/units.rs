@@ -1,5 +1,9 @@
 //! systemd units. A script stands in for systemctl, with real processes and cgroups; the VMs have the real one.
 
+use std::net::TcpListener;
+use std::os::fd::OwnedFd;
+use std::process::Command;
+
 use quorate::agent::services::Resources;
 use quorate::base::service::Fault::{
     Busy, Errno, Exit, Inactive, Misconfigured, NoProcess, NotInstalled, NotRunning, Shutdown, Upgrading,
@@ -44,6 +48,14 @@ fn process_of(unit: &str, ignored: &str) -> Background {
         "echo 'ControlGroup={path}' >>'/run/{unit}.more'; mkdir -p '/sys/fs/cgroup{path}/inner'
          echo $$ >'/sys/fs/cgroup{path}/inner/cgroup.procs'; trap '' {ignored}; exec sleep 600"
     ))
+}
+
+/// Starts a process that has a listening socket, beside one of `process_of`.
+fn server_of(unit: &str) -> Background {
+    let socket = OwnedFd::from(TcpListener::bind("0.0.0.0:0").unwrap());
+    let server = Background(Command::new("sleep").arg("600").stdin(socket).spawn().unwrap());
+    sh(&format!("echo {} >/sys/fs/cgroup{}/{unit}/inner/cgroup.procs", server.0.id(), own_cgroup()));
+    server
 }
 
 fn has_ended(process: &Background) -> bool {
@@ -156,6 +168,28 @@ fn a_unit_that_has_lost_its_processes_fails_only_if_systemd_knew_the_daemon() {
             let _child = if later == Failed(NotRunning) { process } else { process.and(None) };
             rig.expect(Check, later);
             rig.expect(Check, later);
+            rig.expect(Stop, Done);
+        }
+    });
+}
+
+#[test]
+fn a_helper_that_outlives_its_server_is_not_the_daemon() {
+    isolated(|| {
+        let rig = web();
+        sh("ln -s abc /run/systemd/units/invocation:web.service");
+        for properties in ["Type=oneshot\nSubState=exited", "Type=forking\nSubState=running"] {
+            std::fs::write("/run/web.service.more", format!("{properties}\nMainPID=0\n")).unwrap();
+            let _helper = process_of("web.service", "HUP");
+            rig.expect(Start, Done);
+            // The second server is one that the unit has started again by itself.
+            for _ in 0..2 {
+                let server = server_of("web.service");
+                rig.expect(Check, Done);
+                drop(server);
+                rig.expect(Check, Warning(NoProcess));
+                rig.expect(Check, Warning(NoProcess));
+            }
             rig.expect(Stop, Done);
         }
     });
