@@ -210,7 +210,7 @@ fn an_announced_pause_has_to_reach_every_member() {
     assert_eq!(lab.quorate(2, &["expect-pause", "5m"]).0, Some(0));
     agents[0].wait_line("my-vm2 (node 2) has announced that it may be paused");
     kill_process(Pid::from_child(&agents[1].child), Signal::STOP).unwrap();
-    // A frame that is still on its way would count as an answer.
+    // If node 1 stalls on a busy machine, an earlier echo counts as that much younger.
     wait_until("node 2 is silent", || lab.quorate(1, &["status", "-v"]).1.contains("Silent: my-vm2 for "));
     let (code, _, why) = lab.quorate(1, &["expect-pause", "1m"]);
     assert!(code == Some(7) && unwrapped(&why).contains("my-vm2 (node 2) has not answered"), "{code:?} {why}");
