@@ -60,6 +60,9 @@ fn seeds_that_misled_the_simulator_hold() {
         10106851,
         // A stop is typed without quorum, while a thaw of another service is still pending on that node.
         10114975,
+        // A snapshot is due while a flush is in flight, whose answer the restored machine would never get.
+        11110637, // A machine is restored in the middle of a write to its slot, which hides the restore.
+        11120682,
     ] {
         let report = play_as_drawn(Options::draw(seed));
         assert!(report.violation.is_none(), "{report}");

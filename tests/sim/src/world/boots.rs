@@ -194,7 +194,8 @@ impl World {
     /// flight, as hypervisors drain their devices first.
     pub(super) fn take_snapshot(&mut self, node: usize, back: Micros) {
         let machine = &self.machines[node];
-        let quiet = machine.todo.is_empty() && !self.waits_for_disks(node) && !self.waits_for_kernel(node);
+        let flushes = self.queue.has(|due| matches!(due, Due::Flush(flush) if flush.is_of(node)));
+        let quiet = machine.todo.is_empty() && !self.waits_for_disks(node) && !flushes && !self.waits_for_kernel(node);
         // If all machines were restored at the end of the faults, no node could detect it.
         if back >= self.options.faults_for {
             return;
@@ -233,7 +234,9 @@ impl World {
             && now.highest_word() > then.present_word()
             && self.slot_sequence(node) > then.slot_in_snapshot + 1
             // The machine overwrites one copy before it reads, and an earlier restore may have overwritten the other.
-            && other_copy.is_some_and(|slot| slot.sequence > then.slot_in_snapshot);
+            && other_copy.is_some_and(|slot| slot.sequence > then.slot_in_snapshot)
+            // A write that is still under way may be half done when the machine reads that other copy.
+            && !self.qdisk_flights.values().any(|flight| flight.is_write_of(node));
         // Peers forget a later boot when they reboot, so only its slot counts.
         let slot = self.qdisk.slot(node);
         let has_successor = now.incarnation_id() != who

@@ -20,6 +20,12 @@ pub(super) struct Flush {
     good: Option<bool>,
 }
 
+impl Flush {
+    pub(super) fn is_of(&self, node: usize) -> bool {
+        self.node == node
+    }
+}
+
 impl World {
     /// Until then the medium holds the writes and flushes that reach it. The target serves reads from its cache.
     pub fn hold_writes(&mut self, disk: usize, until: Micros) {

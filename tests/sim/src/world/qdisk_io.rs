@@ -33,6 +33,10 @@ impl QdiskFlight {
     pub(super) fn is_of(&self, node: usize) -> bool {
         self.node == node
     }
+
+    pub(super) fn is_write_of(&self, node: usize) -> bool {
+        self.node == node && matches!(self.work, Work::Write(_))
+    }
 }
 
 #[derive(Debug, Clone)]
