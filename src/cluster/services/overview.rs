@@ -348,14 +348,19 @@ impl Overview<'_> {
     }
 
     /// Does the service need another node, and would none be left once `leaving` has handed its services to others?
-    pub fn loses_last_place(&self, service: usize, leaving: NodeId) -> bool {
-        let is_frozen = self.directive(service).flags.contains(Flags::FROZEN);
-        if is_frozen || !self.needs_a_place(service) || self.holders(service).contains(leaving) {
+    /// `blocking`: the members that are about to be evicted, even if the service does not use the disk that they lack.
+    pub fn loses_last_place(&self, service: usize, leaving: NodeId, blocking: NodeSet) -> bool {
+        let (flags, holders) = (self.directive(service).flags, self.holders(service));
+        if flags.contains(Flags::FROZEN) || flags.contains(Flags::STOPPED) || holders.contains(leaving) {
+            return false;
+        }
+        if !self.needs_a_place(service) && !holders.is_subset(blocking) {
             return false;
         }
         let rivals = || self.others_on(service, leaving).filter(|other| self.are_rivals(service, *other));
         let taken: NodeSet = rivals().filter_map(|rival| self.best(rival)).chain([leaving]).collect();
-        let able: NodeSet = self.view.members.iter().filter(|node| self.obstacle(service, *node).is_none()).collect();
+        let lasting = self.view.members.without(blocking);
+        let able: NodeSet = lasting.iter().filter(|node| self.obstacle(service, *node).is_none()).collect();
         !able.is_empty() && able.is_subset(taken)
     }
 

@@ -203,7 +203,7 @@ impl<'a> ServiceStatus<'a> {
 
     /// Does it need another node, as during a fence, and would none be left if this member gave up its services?
     pub fn loses_last_place_with(&self, node: NodeId) -> bool {
-        self.current().is_some_and(|overview| overview.loses_last_place(self.index, node))
+        self.current().is_some_and(|overview| overview.loses_last_place(self.index, node, self.status.blocking()))
     }
 
     /// Why the node is not reset if it cannot stop it.

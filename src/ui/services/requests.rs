@@ -175,7 +175,12 @@ fn warn_of(row: &Row<'_>, node: Option<NodeId>, f: &mut Formatter<'_>) -> fmt::R
 pub fn evacuation(node: NodeId, frozen: &str, snapshot: &Snapshot<'_>, f: &mut Formatter<'_>) -> fmt::Result {
     rows(snapshot).filter(|row| row.holders().contains(node) || row.loses_last_place_with(node)).try_for_each(|row| {
         let fate = match row.next() {
-            _ if !row.holders().contains(node) => "needs a node, and will STAY DOWN: no other node can run it",
+            _ if !row.holders().contains(node) => {
+                match row.holders().intersection(snapshot.status.blocking()).first() {
+                    Some(owner) => return warn_of(&row, Some(owner), f),
+                    None => "needs a node, and will STAY DOWN: no other node can run it",
+                }
+            }
             _ if row.has(Flags::FROZEN) => frozen,
             _ if row.has(Flags::STOPPED) || !snapshot.status.quorate => "will be stopped",
             _ if row.tainted().contains(node) => "has had a disk fault, and moves only after a wait or a fence",

@@ -209,6 +209,14 @@ fn every_situation_is_explained() {
             |w| w.and(|w| w.status.nodes[1].disks.is_blocking = true),
             &["may service move web", "may service move web 3", "may drain", "may leave"],
         ),
+        (
+            "the owner has lost the disk of a file system, and this is the last standby",
+            |w| {
+                let moved = w.is(1, State::Stopped).is(2, State::Running).unable(3, MISSING);
+                moved.and(|w| w.status.nodes[1].disks.is_blocking = true)
+            },
+            &["may drain", "may leave"],
+        ),
         ("a member still probes", |w| w.is(1, State::Stopped).is(4, State::Unknown), &[]),
         ("moved", |w| w.agreed(Verb::Move, Some(1)), &[]),
         ("stopped", |w| w.is(1, State::Stopped).agreed(Verb::Stop, None), &[]),

@@ -654,6 +654,21 @@ pub(super) fn harm_leave_names_the_rival_that_loses_its_last_place() {
     }
 }
 
+/// HARM: the last standby warns of its leave if the owner is about to be evicted for a disk that the service does not
+/// use.
+pub(super) fn harm_leave_names_the_service_of_a_blocking_owner() {
+    use quorate::base::ServiceSet;
+    for (nodes, down) in [(&[2, 1][..], ServiceSet::of(0)), (&[2, 1, 3], ServiceSet::EMPTY)] {
+        let options = Options { timing: TIMING, lockspaces: 1, data_disks: 2, ..Options::calm(4, true) };
+        let mut world = running_in(options, &[web(nodes)]);
+        assert_eq!(world.preview_of_leave(node(1)), ServiceSet::EMPTY);
+        world.unplug_disk(node(2), 1, true);
+        reach(&mut world, "the fault is known", |world| !world.status_of(node(1)).unwrap().blocking().is_empty());
+        assert_eq!(world.report_of(node(2), 0).unwrap().obstacle, None);
+        assert_eq!(world.preview_of_leave(node(1)), down);
+    }
+}
+
 /// S6: without the coordinator, two members that do not hear each other would evict one another.
 pub(super) fn s6_leave_is_refused_beside_a_broken_link() {
     for qdisk in [false, true] {

@@ -527,6 +527,7 @@ macro_rules! each_directed_scenario {
             s6_leave_waits_for_the_echo_of_its_intent,
             truth_move_of_a_wandering_crash_loop_fails,
             harm_leave_names_the_rival_that_loses_its_last_place,
+            harm_leave_names_the_service_of_a_blocking_owner,
         }
     };
 }
