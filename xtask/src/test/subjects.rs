@@ -45,13 +45,13 @@ pub const SUBJECTS: &[Subject] = &[
         name: "file systems",
         paths: "src/cluster/lockspaces/ src/cluster/plocks/ src/agent/dlm/ src/agent/workload/ src/drv/dlm/ \
                 src/drv/mount src/cli/mount tests/system/src/vm/gfs2/ tests/system/src/vm/locks/ \
-                tests/system/src/vm/volumes/ src/cli/fstab/ tests/system/src/vm/formed/",
+                tests/system/src/vm/volumes/ src/cli/fstab/",
         tests: "vm::gfs2 vm::formed vm::fstab vm::storage vm::locks vm::volumes",
     },
     Subject {
         name: "services",
         paths: "src/cluster/services/ src/agent/services/ src/resource/ tests/system/src/accidents/ \
-                tests/system/src/vm/services/ tests/system/src/vm/formed/",
+                tests/system/src/vm/services/",
         tests: "containers::web containers::accidents vm::services vm::thin-pool vm::nfs",
     },
     Subject {
@@ -68,7 +68,7 @@ pub const SUBJECTS: &[Subject] = &[
     },
     Subject {
         name: "setup",
-        paths: "src/cli/setup/ src/cli/remote tests/system/src/vm/setup/ tests/system/src/vm/formed/ \
+        paths: "src/cli/setup/ src/cli/remote tests/system/src/vm/setup/ \
                 docs/guide/quick-start.md docs/guide/iscsi-target.md docs/guide/gfs2.md docs/guide/nfs.md \
                 docs/guide/services.md docs/guide/nodes.md docs/guide/disks.md docs/guide/settings.md \
                 docs/guide/stop-and-uninstall.md docs/guide/disaster-recovery.md docs/guide/monitoring.md",
@@ -99,6 +99,16 @@ pub const SUBJECTS: &[Subject] = &[
                 src/drv/arena xtask/src/build xtask/src/static.ld tests/bench/ tests/system/src/vm/long_run/",
         tests: "bench vm::health vm::long-run",
     },
+    Subject {
+        name: "saved cluster",
+        paths: "tests/system/src/vm/formed/mod.rs tests/system/src/vm/formed/trial.rs tests/system/src/vm/formed/form. \
+                tests/system/src/vm/formed/restored.txt tests/system/src/vm/formed/works.txt \
+                tests/system/src/vm/formed/dlm-guard.txt tests/system/src/vm/formed/pause.txt",
+        tests: "vm::formed vm::fstab vm::storage vm::thin-pool",
+    },
+    Subject { name: "fstab trials", paths: "tests/system/src/vm/formed/fstab/", tests: "vm::fstab" },
+    Subject { name: "storage trials", paths: "tests/system/src/vm/formed/storage", tests: "vm::storage" },
+    Subject { name: "thin pool trials", paths: "tests/system/src/vm/formed/thin-pool/", tests: "vm::thin-pool" },
     Subject { name: "comments", paths: "src/", tests: "rustdoc" },
     Subject { name: "dependencies", paths: "Cargo.", tests: "sim:: fuzz release local:: containers:: vm::" },
 ];
