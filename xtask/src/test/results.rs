@@ -202,7 +202,7 @@ pub struct Pass<'a> {
     date: &'a str,
 }
 
-/// Those rows of a table that [`Results::table`] has written.
+/// Those rows of a table that `Results::table` has written.
 pub fn passes(table: &str) -> impl Iterator<Item = Pass<'_>> {
     table.lines().filter_map(|line| {
         let cells: Vec<&str> = line.split('|').map(str::trim).collect();
