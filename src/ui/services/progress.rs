@@ -56,6 +56,12 @@ pub fn answer(command: &ServiceCommand, snapshot: &Snapshot<'_>, out: &mut dyn W
             "It is stopped, but may start again if this node fails before the cluster can record that.",
         );
     }
+    let silent = row.as_ref().map(|row| row.holders().intersection(status.silent()));
+    if let Some(silent) = silent.filter(|nodes| asked.verb == Verb::Stop && !nodes.is_empty()) {
+        let silent = some_nodes(snapshot, silent);
+        writeln!(out, "It may still run on {silent}, from which no answer comes. If you can, stop it there too.")?;
+        return Ok(api::State::Waiting);
+    }
     if snapshot.agent.request_pending || services.pending.is_some_and(|pending| is_same(asked, pending)) {
         return print(Waiting, "Waiting for the cluster to agree; see `status`.");
     }

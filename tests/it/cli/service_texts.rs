@@ -11,7 +11,7 @@ use quorate::base::service::{Failure, Fault, Finding, Obstacle, OnStuck, Operati
 use quorate::base::trace::Ring;
 use quorate::base::{NodeSet, ServiceId, View};
 use quorate::cluster::event::SelfFence;
-use quorate::cluster::requests::RequestRefused;
+use quorate::cluster::requests::{Impediment, RequestRefused};
 use quorate::cluster::services::spec::ServiceSpec;
 use quorate::cluster::services::{Overview, Reports};
 use quorate::cluster::status::{NodeStatus, Stage, Status};
@@ -258,6 +258,14 @@ fn every_situation_is_explained() {
             &[],
         ),
         ("the owner was evicted", World::owner_evicted, &["confirm-off 2", "replace-slot 2"]),
+        (
+            "the owner is not heard",
+            |w| {
+                let silent = Some(Impediment::Silent(set(&[2])));
+                w.is(1, State::Stopped).is(2, State::Running).and(|w| w.status.impediment = silent)
+            },
+            &["progress service stop web"],
+        ),
         (
             "no quorum",
             |w| w.is(1, State::Stopped).is(2, State::Running).and(|w| w.status.quorate = false),

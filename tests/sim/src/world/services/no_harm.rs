@@ -161,7 +161,8 @@ impl World {
         self.finish()
     }
 
-    /// Rule S6: while no view could record a stop, the service stops at once, and the command says so until one can.
+    /// Rule S6: while no view could record a stop, the service stops at once on all nodes that are heard. The command
+    /// says so, or names the silent owner, until a view can. In a tie (rule S7) that takes longer than the run.
     fn has_stopped_here(&self, by: NodeId, request: ServiceRequest) -> bool {
         let start = ServiceRequest { verb: Verb::Start, ..request };
         let core = self.machines[by.index()].node.as_ref();
@@ -169,7 +170,8 @@ impl World {
             matches!(core.may_request(start), Err(ServiceRefused::Silent(_) | ServiceRefused::Impeded(_)))
         });
         let mut specs = self.settings.services.iter().filter(|spec| spec.id == request.service);
-        request.verb == Verb::Stop && has_no_view && specs.all(|spec| self.servers_of(spec).is_empty())
+        let silent = self.status_of(by).map_or(NodeSet::EMPTY, |status| status.silent());
+        request.verb == Verb::Stop && has_no_view && specs.all(|spec| self.servers_of(spec).is_subset(silent))
     }
 
     fn harm_beside(&self, control: &World, preview: Preview) -> Option<String> {
