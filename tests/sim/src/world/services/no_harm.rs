@@ -145,10 +145,10 @@ impl World {
         if fault.is_latent() && !returns {
             preview.down = ServiceSet::ALL;
         }
-        // With one node off and one cut off, no side may have had quorum. The boot then allows the fence that was due.
+        // With one node off and one cut off, no side may have had quorum, or the two may be in a tie (rule S7). The boot
+        // then allows the fence that was due.
         if matches!(command, Command::Boot(_)) && fault.is_of_network() {
-            let is_quorate = |world: &World| world.settings.nodes.iter().any(|node| world.has_quorum(node));
-            preview.names_a_fence = is_quorate(&self) && !is_quorate(&control);
+            preview.names_a_fence = self.has_settled_its_split() && !control.has_settled_its_split();
         }
         if let Some(harm) = self.harm_beside(&control, preview).or(paged) {
             self.checker.fail("HARM", self.now, format!("{harm}, after {command:?} beside {fault:?}"));
@@ -185,6 +185,11 @@ impl World {
             return Some(format!("service {index} is down"));
         }
         (control.has_a_working_member() && !self.has_a_working_member()).then(|| "all members are blocked".into())
+    }
+
+    fn has_settled_its_split(&self) -> bool {
+        let mut all = self.settings.nodes.iter().filter_map(|node| self.status_of(node));
+        all.any(|status| status.quorate && status.silent().is_empty())
     }
 
     fn has_a_working_member(&self) -> bool {

@@ -36,7 +36,7 @@ struct Spell {
 pub(super) struct Truth {
     /// By the position of the service.
     spells: BTreeMap<usize, Spell>,
-    /// By machine and boot: when its gate was first seen open, and the memory of its health.
+    /// By machine and boot: since when it has had an open gate and quorum, and the memory of its health.
     agents: BTreeMap<(usize, u32), (Micros, Box<Onsets>)>,
     /// Some node's health was not `ok`.
     pub has_paged: bool,
@@ -97,8 +97,12 @@ impl World {
             return None;
         }
         let (core, status) = (machine.node.as_ref()?, self.status(node)?);
-        let (joined, onsets) =
+        let (informed, onsets) =
             truth.agents.entry((node, machine.boot)).or_insert_with(|| (self.now, Onsets::NONE.into()));
+        // Without quorum a node is critical anyway, and knows only of itself. So no grace time of a service runs.
+        if !status.quorate {
+            *informed = self.now;
+        }
         let host = HostState { configured_disks: DiskSet::ALL, ..HostState::default() };
         let services = core.service_overview();
         let facts = Facts { status: &status, services, timing: self.settings.timing, host };
@@ -110,9 +114,8 @@ impl World {
             let index = service.index();
             let spell = truth.spells[&index];
             let serves = !spell.servers.is_empty();
-            let known_for = self.now - spell.since.max(*joined);
+            let known_for = self.now - spell.since.max(*informed);
             let is_wanted = !service.has(Flags::STOPPED | Flags::FROZEN);
-            // Without quorum a node is critical anyway, and knows only of itself.
             if !is_wanted || !status.quorate {
                 continue;
             }
