@@ -137,7 +137,9 @@ pub fn of_drain(drain: bool, node: NodeId, service: &ServiceStatus<'_>) -> Progr
         let stays = state == State::Found || is_frozen || stays_stuck(service) || service.tainted().contains(node);
         return if stays { Failed } else { Waiting };
     }
-    if drain && service.report(node).is_displaced {
+    // Behind a broken link, the drained node does not learn that the service runs.
+    let has_arrived = service.has_broken_link(node) && service.condition() == Condition::Running;
+    if drain && service.report(node).is_displaced && !has_arrived {
         // Rule V7: trouble on the drained node keeps the service from the others only if that node is tainted.
         let report = service.report(node);
         let is_held_up = stays_stuck(service) || (report.tainted && report.obstacle.is_some());

@@ -206,6 +206,11 @@ impl<'a> ServiceStatus<'a> {
         self.current().is_some_and(|overview| overview.loses_last_place(self.index, node, self.status.blocking()))
     }
 
+    /// Does this member miss the reports of another one that this node hears?
+    pub(super) fn has_broken_link(&self, node: NodeId) -> bool {
+        self.status.with_broken_links().contains(node)
+    }
+
     /// Why the node is not reset if it cannot stop it.
     pub fn spared(&self, node: NodeId) -> Option<StuckNotReset> {
         self.current()?.spared(self.index, node)
@@ -243,6 +248,7 @@ impl<'a> ServiceStatus<'a> {
     /// Its state in the whole cluster.
     pub fn condition(&self) -> Condition {
         let has_failed = |node| matches!(self.obstacle(node), Some(Obstacle::Failed(_)));
+        let is_listed = |node| self.obstacle(node) != Some(Obstacle::NotListed);
         match self.holders().first().map(|node| self.report(node).state) {
             None if self.current().is_none() => Condition::Unknown,
             _ if !self.stuck().is_empty() => Condition::Stuck,
@@ -253,7 +259,7 @@ impl<'a> ServiceStatus<'a> {
             Some(State::Starting) => Condition::Starting,
             Some(State::Found) => Condition::Found,
             Some(_) => Condition::Stopping,
-            None if !self.status.out_of_earshot().is_empty() => Condition::Unknown,
+            None if self.status.out_of_earshot().iter().any(is_listed) => Condition::Unknown,
             None if self.has(Flags::STOPPED) => Condition::Stopped,
             None if self.next().is_none() && self.nodes_in(State::Stopped).iter().any(has_failed) => Condition::Failed,
             None => Condition::Waiting,

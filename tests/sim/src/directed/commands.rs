@@ -679,6 +679,26 @@ pub(super) fn s6_leave_is_refused_beside_a_broken_link() {
     }
 }
 
+/// TRUTH: a drain gets its answer although the drained node does not hear the new owner.
+pub(super) fn truth_drain_ends_beside_a_broken_link() {
+    let mut world = shipped(3, true, &[web(&[2, 3])]);
+    world.cut(&[node(2)], &[node(3)], true);
+    wait(&mut world, 10 * S);
+    let request = request(Verb::Drain, 2);
+    assert!(world.request_service(node(1), request));
+    reach(&mut world, "the drain is done", |world| world.answer_to(node(1), request) == Some(Progress::Done));
+    assert_eq!(world.report_of(node(3), 0).unwrap().state, quorate::base::service::State::Running);
+}
+
+/// TRUTH: a broken link to a node that may not run a service does not hide that the service is down.
+pub(super) fn truth_broken_link_hides_no_service_of_other_nodes() {
+    let mut world = shipped(4, true, &[web(&[2])]);
+    world.cut(&[node(3)], &[node(4)], true);
+    world.power_off(node(2));
+    wait(&mut world, 30 * S);
+    assert!(world.troubles_after(node(3), 130 * S).contains(Trouble::ServiceDown));
+}
+
 /// I8: of the coordinator's successors, the one that hears all members leads.
 pub(super) fn i8_node_that_hears_all_members_leads() {
     let mut world = shipped(4, true, &[web(&[2, 3])]);

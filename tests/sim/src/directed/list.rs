@@ -526,6 +526,8 @@ macro_rules! each_directed_scenario {
             g2_key_of_a_holder_that_dies_is_told,
             s6_leave_waits_for_the_echo_of_its_intent,
             truth_move_of_a_wandering_crash_loop_fails,
+            truth_drain_ends_beside_a_broken_link,
+            truth_broken_link_hides_no_service_of_other_nodes,
             harm_leave_names_the_rival_that_loses_its_last_place,
             harm_leave_names_the_service_of_a_blocking_owner,
         }
