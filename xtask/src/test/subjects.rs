@@ -68,7 +68,7 @@ pub const SUBJECTS: &[Subject] = &[
     },
     Subject {
         name: "setup",
-        paths: "src/cli/setup/ src/cli/remote tests/system/src/vm/setup/ \
+        paths: "src/cli/setup/ src/cli/remote tests/system/src/vm/setup/ tests/system/src/vm/setup/guest.rs \
                 docs/guide/quick-start.md docs/guide/iscsi-target.md docs/guide/gfs2.md docs/guide/nfs.md \
                 docs/guide/services.md docs/guide/nodes.md docs/guide/disks.md docs/guide/settings.md \
                 docs/guide/stop-and-uninstall.md docs/guide/disaster-recovery.md docs/guide/monitoring.md",
@@ -83,8 +83,7 @@ pub const SUBJECTS: &[Subject] = &[
     Subject {
         name: "packages",
         paths: "dist/debian/ dist/quorate.spec xtask/src/package/ src/agent/host/ src/agent/net/cards src/drv/net/ \
-                src/cli/child src/cli/system tests/system/src/containers tests/system/src/vm/debian \
-                tests/system/src/vm/setup/guest",
+                src/cli/child src/cli/system tests/system/src/containers tests/system/src/vm/debian",
         tests: "release containers::package vm::debian vm::fstab vm::networks vm::own-card vm::open-iscsi \
                 vm::like-rhel",
     },
@@ -101,14 +100,19 @@ pub const SUBJECTS: &[Subject] = &[
     },
     Subject {
         name: "saved cluster",
-        paths: "tests/system/src/vm/formed/mod.rs tests/system/src/vm/formed/trial.rs tests/system/src/vm/formed/form. \
-                tests/system/src/vm/formed/restored.txt tests/system/src/vm/formed/works.txt \
-                tests/system/src/vm/formed/dlm-guard.txt tests/system/src/vm/formed/pause.txt",
+        paths: "tests/system/src/vm/formed/",
         tests: "vm::formed vm::fstab vm::storage vm::thin-pool",
     },
     Subject { name: "fstab trials", paths: "tests/system/src/vm/formed/fstab/", tests: "vm::fstab" },
     Subject { name: "storage trials", paths: "tests/system/src/vm/formed/storage", tests: "vm::storage" },
     Subject { name: "thin pool trials", paths: "tests/system/src/vm/formed/thin-pool/", tests: "vm::thin-pool" },
+    Subject { name: "procedures", paths: "tests/system/src/vm/setup/operations.rs", tests: "vm::operations" },
+    Subject { name: "mistakes", paths: "tests/system/src/vm/setup/mistakes.rs", tests: "vm::setup-mistakes" },
+    Subject {
+        name: "guest trials",
+        paths: "tests/system/src/vm/setup/guest/ tests/system/src/vm/setup/guest.rs",
+        tests: "vm::networks vm::own-card vm::kvm-hosts vm::open-iscsi vm::like-rhel vm::nfs vm::growth",
+    },
     Subject { name: "comments", paths: "src/", tests: "rustdoc" },
     Subject { name: "dependencies", paths: "Cargo.", tests: "sim:: fuzz release local:: containers:: vm::" },
 ];
@@ -122,6 +126,15 @@ impl Subject {
         has(self.tests, test)
     }
 
+    /// A file of a scenario belongs only to the subjects that name it most closely.
+    fn has_file(&self, file: &str) -> bool {
+        let closeness = |subject: &Subject| {
+            subject.paths.split_whitespace().filter(|beginning| file.starts_with(beginning)).map(str::len).max()
+        };
+        let closest = SUBJECTS.iter().filter_map(closeness).max();
+        closeness(self).is_some() && (!file.starts_with("tests/system/") || closeness(self) == closest)
+    }
+
     /// The entries of its list that begin none of these names.
     pub fn unknown_tests(&self, all: &[String]) -> Vec<&str> {
         self.tests.split_whitespace().filter(|entry| !all.iter().any(|name| name.starts_with(entry))).collect()
@@ -130,7 +143,7 @@ impl Subject {
 
 /// The subjects of these files.
 pub fn touched(files: &[String]) -> impl Iterator<Item = &'static Subject> {
-    SUBJECTS.iter().filter(|subject| files.iter().any(|file| has(subject.paths, file) && !is_unit_test(file)))
+    SUBJECTS.iter().filter(|subject| files.iter().any(|file| subject.has_file(file) && !is_unit_test(file)))
 }
 
 /// Only `unit` compiles such a file.
@@ -174,6 +187,8 @@ mod tests {
             ("src/cluster/rules/paxos.rs", [true, true, false]),
             ("src/agent/services/tests.rs", [true, false, false]),
             ("tests/sim/src/check/keys.rs", [false, true, false]),
+            ("tests/system/src/vm/formed/trial.rs", [false, false, true]),
+            ("tests/system/src/vm/formed/fstab/off.txt", [false, false, false]),
             ("Cargo.lock", [true, true, true]),
         ] {
             assert_eq!(tests.map(|(test, tier)| voids(&[file.into()], test, tier)), want, "{file}");
