@@ -122,7 +122,9 @@ impl World {
             if !serves && known_for > KNOWN_WITHIN && service.condition() == Condition::Running {
                 return Some(format!("shows service {index} as running, {} s after its end", known_for / S));
             }
-            if !serves && known_for > KNOWN_WITHIN + GRACE && severity != Severity::Critical {
+            // Behind a broken link, a node only knows that it does not know. The other nodes are critical.
+            let least = if service.condition() == Condition::Unknown { Severity::Degraded } else { Severity::Critical };
+            if !serves && known_for > KNOWN_WITHIN + GRACE && severity < least {
                 return Some(format!(
                     "is {}, and service {index} has been down for {} s",
                     severity.verdict(),
