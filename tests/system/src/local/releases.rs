@@ -18,11 +18,17 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// The node that would lead, and that has quorum by itself if it counts the quorum disk.
 const OLD: u8 = 1;
 const NEW: [u8; 2] = [2, 3];
+/// The settings that the old program does not know.
+const NEW_SETTINGS: [&str; 3] = ["max_disk_stall_ms", "queued_writes_ms", "trust_abort"];
 
 /// The cluster must name the old agent, and must keep its view, its keys and its quorum disk.
 pub fn run() -> Result<()> {
     let (old, new) = (released()?, build::local()?);
-    let mut cluster = Cluster::prepare(3, &Options { binary: &new, workload: true, timeout: TIMEOUT })?;
+    let options = Options { binary: &new, workload: true, timeout: TIMEOUT };
+    let usual = Cluster::prepare(3, &options)?;
+    // The old program refuses to compile the public key of the examples.
+    let mut cluster = Cluster::of(&quorate::config::Cluster { key: [7; _], ..usual.config.clone() }, &options)?;
+    usual.remove_files()?;
     downgrade(&mut cluster, &old)?;
     meet(&mut cluster).inspect_err(|_| eprintln!("{}", cluster.log_tails()))?;
     cluster.remove_files()
@@ -32,7 +38,9 @@ pub fn run() -> Result<()> {
 fn downgrade(cluster: &mut Cluster, old: &Path) -> Result<()> {
     let compiled = cluster.files().join(format!("node{OLD}.config"));
     let source = compiled.with_extension("toml");
-    fs::write(&source, config::toml(&blob::decode(&fs::read(&compiled)?)?)?)?;
+    let text = config::toml(&blob::decode(&fs::read(&compiled)?)?)?;
+    let is_known = |line: &&str| !NEW_SETTINGS.iter().any(|name| line.starts_with(name));
+    fs::write(&source, text.split_inclusive('\n').filter(is_known).collect::<String>())?;
     process::output(Command::new(old).args(["config", "compile"]).arg(source).arg("-o").arg(&compiled))?;
     let bytes = fs::read(compiled)?;
     ensure!(blob::decode(&bytes) == Err(blob::BlobError::Version(1)), "its configuration is not refused by its format");
