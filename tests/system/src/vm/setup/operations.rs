@@ -103,7 +103,9 @@ fn replace(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
     story.step("node 3 is destroyed, and a fresh machine gets its name and address", |_| {
         admin.machine(3)?.kill();
         admin.vms[2] = MACHINES;
-        admin.install(&[3])
+        admin.install(&[3])?;
+        // No admin installs a machine before the others have forgotten the old MAC address.
+        admin.until(1, "timeout 2 bash -c '</dev/tcp/node3/22'")
     })?;
     admin.follow(story, NODES, "Replace a node")?;
     works(story, admin, &THREE)
