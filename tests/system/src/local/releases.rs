@@ -56,7 +56,7 @@ fn meet(cluster: &mut Cluster) -> Result<()> {
     // By then an agent that hears nobody has formed a cluster of its own, if it can.
     let timing = cluster.config.timing;
     let end = Instant::now() + Duration::from_millis((timing.join_wait_ms + 2 * timing.fence_timeout_ms).into());
-    let named = format!("{} runs an incompatible version", cluster.config.nodes[0].name);
+    let named = format!("{} (127.0.0.1) runs an incompatible version", cluster.config.nodes[0].name);
     let status = cluster.wait_for("the old agent to be refused by name", |cluster| {
         cluster.agent(OLD).check_on()?;
         ensure!(cluster.is_active(&NEW)?.is_some_and(|now| now.id == view.id), "the view or the keys have changed");
