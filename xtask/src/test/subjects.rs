@@ -44,8 +44,7 @@ pub const SUBJECTS: &[Subject] = &[
     Subject {
         name: "file systems",
         paths: "src/cluster/lockspaces/ src/cluster/plocks/ src/agent/dlm/ src/agent/workload/ src/drv/dlm/ \
-                src/drv/mount src/cli/mount tests/system/src/vm/gfs2/ tests/system/src/vm/locks/ \
-                tests/system/src/vm/volumes/ src/cli/fstab/",
+                src/drv/mount src/cli/mount src/cli/fstab/ tests/system/src/vm/gfs2/ tests/system/src/vm/volumes/",
         tests: "vm::gfs2 vm::formed vm::fstab vm::storage vm::locks vm::volumes",
     },
     Subject {
@@ -106,6 +105,7 @@ pub const SUBJECTS: &[Subject] = &[
     Subject { name: "fstab trials", paths: "tests/system/src/vm/formed/fstab/", tests: "vm::fstab" },
     Subject { name: "storage trials", paths: "tests/system/src/vm/formed/storage", tests: "vm::storage" },
     Subject { name: "thin pool trials", paths: "tests/system/src/vm/formed/thin-pool/", tests: "vm::thin-pool" },
+    Subject { name: "lock trials", paths: "tests/system/src/vm/locks/", tests: "vm::locks" },
     Subject { name: "procedures", paths: "tests/system/src/vm/setup/operations.rs", tests: "vm::operations" },
     Subject { name: "mistakes", paths: "tests/system/src/vm/setup/mistakes.rs", tests: "vm::setup-mistakes" },
     Subject {
