@@ -145,8 +145,8 @@ impl World {
         if fault.is_latent() && !returns {
             preview.down = ServiceSet::ALL;
         }
-        // With one node off and one cut off, no side may have had quorum, or the two may be in a tie (rule S7). The boot
-        // then allows the fence that was due.
+        // With one node off and one cut off, no side may have had quorum, or the two may be in a tie (rule S7). The
+        // boot then allows the fence that was due.
         if matches!(command, Command::Boot(_)) && fault.is_of_network() {
             preview.names_a_fence = self.has_settled_its_split() && !control.has_settled_its_split();
         }
