@@ -261,7 +261,8 @@ fn an_xfs_that_damage_has_shut_down_has_no_io_error() {
             sh("for n in 0 1 2 3; do xfs_db -x -c \"agf $n\" -c 'addr bnoroot' -c 'write -c magic 0' /run/disk; done");
             outlast_the_rate_limit();
             rig.expect(Start, Done);
-            must_fail("cd /run/www; rm file; sync --file-system .; head -c 1M /dev/zero >new; sync new");
+            // Linux 7.3 logs so many bad blocks for a larger file that the mount drops out of a small log.
+            must_fail("cd /run/www; rm file; sync --file-system .; head -c 4K /dev/zero >new; sync new");
             wait_until("it shuts down", || std::fs::metadata("/run/www/.").is_err());
             rig.expect(Check, Failed(Damaged));
             if disk_fails {
