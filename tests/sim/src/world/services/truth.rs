@@ -31,13 +31,24 @@ struct Spell {
     since: Micros,
 }
 
+/// An agent whose health is judged.
+#[derive(Clone)]
+struct Witness {
+    /// Since when it has had an open gate.
+    informed: Micros,
+    /// Since when it has had quorum too.
+    quorate: Micros,
+    /// The memory of its health.
+    onsets: Box<Onsets>,
+}
+
 /// The memory of the judge.
 #[derive(Clone, Default)]
 pub(super) struct Truth {
     /// By the position of the service.
     spells: BTreeMap<usize, Spell>,
-    /// By machine and boot: since when it has had an open gate and quorum, and the memory of its health.
-    agents: BTreeMap<(usize, u32), (Micros, Box<Onsets>)>,
+    /// By machine and boot.
+    agents: BTreeMap<(usize, u32), Witness>,
     /// Some node's health was not `ok`.
     pub has_paged: bool,
 }
@@ -97,11 +108,13 @@ impl World {
             return None;
         }
         let (core, status) = (machine.node.as_ref()?, self.status(node)?);
-        let (informed, onsets) =
-            truth.agents.entry((node, machine.boot)).or_insert_with(|| (self.now, Onsets::NONE.into()));
+        let Witness { informed, quorate, onsets } = truth
+            .agents
+            .entry((node, machine.boot))
+            .or_insert_with(|| Witness { informed: self.now, quorate: self.now, onsets: Onsets::NONE.into() });
         // Without quorum a node is critical anyway, and knows only of itself. So no grace time of a service runs.
         if !status.quorate {
-            *informed = self.now;
+            *quorate = self.now;
         }
         let host = HostState { configured_disks: DiskSet::ALL, ..HostState::default() };
         let services = core.service_overview();
@@ -124,7 +137,8 @@ impl World {
             }
             // Behind a broken link, a node only knows that it does not know. The other nodes are critical.
             let least = if service.condition() == Condition::Unknown { Severity::Degraded } else { Severity::Critical };
-            if !serves && known_for > KNOWN_WITHIN + GRACE && severity < least {
+            let is_overdue = known_for.min(self.now - *quorate) > KNOWN_WITHIN + GRACE;
+            if !serves && is_overdue && severity < least {
                 return Some(format!(
                     "is {}, and service {index} has been down for {} s",
                     severity.verdict(),
