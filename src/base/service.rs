@@ -395,7 +395,7 @@ pub struct ServiceReport {
     pub was_here: bool,
     /// The service ran well until it was stopped by choice, as for a move, a leave or an upgrade (rule S3).
     pub was_well: bool,
-    /// A drain has sent the service away from here, and is taken back unless the service runs elsewhere (rule S3).
+    /// A drain or a leave has sent the service away, and is taken back unless the service runs elsewhere (rule S3).
     pub is_displaced: bool,
     /// The start or the stop of this resource is past its time limit, and still makes progress (rule S4).
     pub overdue: Option<u8>,

@@ -12,11 +12,14 @@
 use core::fmt;
 
 use super::requests::{Impediment, RequestRefused};
+use crate::base::ServiceId;
 
 /// Time limit for stopping the workload. If it is exceeded, the node stays in the cluster.
 const CLOSE_MS: u64 = 60_000;
 /// A reason to stay that passes by itself, such as a fence that is under way, gets this long.
 const CHECK_MS: u64 = 20_000;
+/// The node waits this long for its services to run elsewhere. Behind a broken link it never learns that they do.
+const HANDOVER_MS: u64 = 120_000;
 /// The others keep a node in their view while they need its vote. It lends them that vote for this long, since they
 /// may be unmounting too.
 const ASK_MS: u64 = 120_000;
@@ -52,6 +55,8 @@ pub enum Leaving {
     Checking {
         /// The node stays if it has had no yes by then.
         until_ms: u64,
+        /// From this time on it does not wait for its services any more.
+        handover_end_ms: u64,
     },
     /// The core has been asked to leave.
     Asking {
@@ -79,6 +84,19 @@ pub struct Outlook {
     pub has_writer: bool,
     /// Why the others could not go on without it.
     pub refused: Option<RequestRefused>,
+    /// What has become of the services that it has stopped in order to leave.
+    pub handover: Handover,
+}
+
+/// What has become of the services that a node has stopped in order to leave (rule S3).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Handover {
+    /// They run elsewhere, or no other node was expected to run them.
+    Done,
+    /// Another node is still trying to start one.
+    UnderWay,
+    /// No node is left to try this service.
+    Lost(ServiceId),
 }
 
 /// The next action.
@@ -101,6 +119,8 @@ pub enum Stay {
     InUse,
     /// The others could not go on without this node.
     Needed(RequestRefused),
+    /// No other node could start this service.
+    Lost(ServiceId),
 }
 
 /// How the node left.
@@ -144,11 +164,16 @@ impl Leaving {
             Leaving::Closing { manner: Manner::IfHarmless, .. } if outlook.is_stuck => self.stay(Stay::InUse),
             Leaving::Closing { until_ms, .. } if now_ms >= until_ms => self.stay(Stay::InUse),
             Leaving::Closing { .. } => Next::Wait,
-            Leaving::Checking { until_ms } => match outlook.refused {
-                None if is_closed => self.ask(now_ms, ASK_MS),
-                None => self.stay(Stay::InUse),
-                Some(why) if may_pass(why) && now_ms < until_ms => Next::Wait,
-                Some(why) => self.stay(Stay::Needed(why)),
+            Leaving::Checking { until_ms, handover_end_ms } => match (outlook.refused, outlook.handover) {
+                (Some(why), _) if may_pass(why) && now_ms < until_ms => Next::Wait,
+                (Some(why), _) => self.stay(Stay::Needed(why)),
+                (None, _) if !is_closed => self.stay(Stay::InUse),
+                (None, Handover::Lost(service)) => self.stay(Stay::Lost(service)),
+                (None, Handover::UnderWay) if now_ms < handover_end_ms => {
+                    *self = Leaving::Checking { until_ms: now_ms + CHECK_MS, handover_end_ms };
+                    Next::Wait
+                }
+                (None, Handover::UnderWay | Handover::Done) => self.ask(now_ms, ASK_MS),
             },
             Leaving::Asking { .. } if outlook.may_go => self.end(End::Left),
             Leaving::Asking { until_ms, quorate_ms } => {
@@ -165,7 +190,7 @@ impl Leaving {
     fn closed(&mut self, now_ms: u64, manner: Manner, outlook: Outlook) -> Next {
         match manner {
             Manner::IfHarmless => {
-                *self = Leaving::Checking { until_ms: now_ms + CHECK_MS };
+                *self = Leaving::Checking { until_ms: now_ms + CHECK_MS, handover_end_ms: now_ms + HANDOVER_MS };
                 self.turn(now_ms, true, outlook)
             }
             Manner::Shutdown | Manner::Now if !outlook.has_joined => self.end(End::Unasked),
@@ -208,6 +233,7 @@ mod tests {
         is_stuck: false,
         has_writer: false,
         refused: None,
+        handover: Handover::Done,
     };
     const VOTES: RequestRefused = RequestRefused::Votes { have: 1, need: 2 };
     const NEEDED: Outlook = Outlook { refused: Some(VOTES), ..FREE };
@@ -244,6 +270,22 @@ mod tests {
         assert_eq!(actions(Shutdown, true, |second| Outlook { is_quorate: second <= 30, ..NEEDED }), gives_up(33));
         assert_eq!(actions(Now, true, |_| NEEDED), gives_up(1));
         assert_eq!(actions(Shutdown, true, |_| Outlook { has_joined: false, ..FREE }), [(0, Next::End(End::Unasked))]);
+    }
+
+    #[test]
+    fn only_a_leave_that_can_be_refused_waits_for_its_services() {
+        let web = ServiceId::NONE;
+        let ends = |end, result| {
+            move |second| Outlook { handover: if second < end { Handover::UnderWay } else { result }, ..FREE }
+        };
+        assert_eq!(actions(IfHarmless, true, ends(30, Handover::Done))[0], (30, Next::Ask));
+        assert_eq!(actions(IfHarmless, true, ends(30, Handover::Lost(web))), [(30, Next::Stay(Stay::Lost(web)))]);
+        assert_eq!(actions(IfHarmless, true, ends(999, Handover::Done))[0], (120, Next::Ask));
+        assert_eq!(actions(Shutdown, true, ends(0, Handover::Lost(web)))[0], (0, Next::Ask));
+
+        let fence = |second| (40..45).contains(&second).then_some(RequestRefused::NotActive);
+        let beside_a_fence = |second| Outlook { refused: fence(second), ..ends(50, Handover::Done)(second) };
+        assert_eq!(actions(IfHarmless, true, beside_a_fence)[0], (50, Next::Ask));
     }
 
     #[test]

@@ -99,6 +99,11 @@ impl Display for WithNames<'_, Stay> {
             Stay::InUse => {
                 f.write_str("a service or the workload could not be stopped; see `service list` and the log.")
             }
+            Stay::Lost(service) => write!(
+                f,
+                "no other node could start service {}, so the service returns to this node; see `service list`.",
+                WithNames(self.0, service)
+            ),
             Stay::Needed(RequestRefused::Impeded(impediment)) => WithNames(self.0, impediment).fmt(f),
             Stay::Needed(RequestRefused::BrokenLink(one, other)) => broken_link(one, other, self.0, f),
             Stay::Needed(why) => stays(why, self.0).fmt(f),

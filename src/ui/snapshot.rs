@@ -177,6 +177,8 @@ impl fmt::Debug for ServiceInfo<'_> {
 pub enum Leaving {
     /// The workload is stopping, or a mount or lockspace remains.
     Closing,
+    /// Waiting until the services run elsewhere, and the others can go on without this node.
+    Checking,
     /// Waiting for a view without this node.
     Asking,
     /// The node has left.
@@ -188,7 +190,8 @@ impl Leaving {
     pub const fn of(leaving: leaving::Leaving) -> Option<Leaving> {
         match leaving {
             leaving::Leaving::No => None,
-            leaving::Leaving::Closing { .. } | leaving::Leaving::Checking { .. } => Some(Leaving::Closing),
+            leaving::Leaving::Closing { .. } => Some(Leaving::Closing),
+            leaving::Leaving::Checking { .. } => Some(Leaving::Checking),
             leaving::Leaving::Asking { .. } => Some(Leaving::Asking),
             leaving::Leaving::Gone => Some(Leaving::Gone),
         }
@@ -199,6 +202,7 @@ impl Display for Leaving {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Leaving::Closing => "stopping everything that uses the shared storage",
+            Leaving::Checking => "everything is stopped; waiting for the other nodes to take over",
             Leaving::Asking => "everything is unmounted; waiting for the other nodes to confirm",
             Leaving::Gone => "this node has left",
         })

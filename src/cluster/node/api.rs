@@ -120,6 +120,7 @@ impl Node {
             is_stuck: self.services.held().any(|report| report.state == State::Stuck && report.was_well),
             has_writer: self.services.has_writer(),
             refused: self.may_leave().err(),
+            handover: self.services.handover(),
         }
     }
 

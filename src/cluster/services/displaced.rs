@@ -1,11 +1,12 @@
-//! Rule S3: a drain that costs a service is taken back. The drained node decides that, since it knows what ran there.
+//! Rule S3: a drain or a leave that costs a service is taken back. The node that gives the service up decides that,
+//! since it knows what ran there.
 
 use super::overview::{Overview, may_start};
 use crate::base::directives::Flags;
 use crate::base::service::{Obstacle, State};
 use crate::base::{NodeId, NodeSet};
 
-/// A service that ran on this node when it was drained, or ran nowhere, and has not run elsewhere since.
+/// A service that ran on this node when it was drained or began to leave, or ran nowhere, and has not run elsewhere since.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Displaced {
     /// The nodes that were expected to take it.
@@ -35,19 +36,29 @@ impl Displaced {
         })
     }
 
-    /// The state after the latest reports. `None` once the drain stands.
+    /// The same for a node that begins to leave. The other nodes do not end their pauses for a leave, and its preview
+    /// has not counted on them.
+    pub fn by_leave(service: usize, me: NodeId, overview: &Overview<'_>) -> Option<Displaced> {
+        let has_heir = allowed(service, me, overview).iter().any(|node| is_fit_soon(service, node, overview));
+        Displaced::new(service, me, overview).filter(|_| has_heir)
+    }
+
+    /// The state after the latest reports. `None` once the drain or the leave stands.
     pub fn follow(mut self, service: usize, me: NodeId, overview: &Overview<'_>) -> Option<Displaced> {
         let is_wanted = !overview.directive(service).flags.intersects(Flags::STOPPED | Flags::FROZEN);
-        let may_return = overview.specs[service].rank(me).is_some() && overview.view.directives.drained.contains(me);
+        let own = overview.report(service, me);
+        let is_drained = overview.view.directives.drained.contains(me);
+        let leaves = own.obstacle == Some(Obstacle::ShuttingDown);
+        let may_return = overview.specs[service].rank(me).is_some() && (is_drained || leaves);
         if !is_wanted || !may_return {
             return None;
         }
-        let own = overview.report(service, me);
         self.is_lost |= own.is_stuck_for_a_wish();
         if own.state.holds() || !overview.behind().is_empty() {
             return Some(self);
         }
-        if let Some(obstacle) = own.obstacle {
+        // The obstacle of a leave ends with the leave. A tainted node leaves anyway, since its fence frees the service.
+        if let Some(obstacle) = own.obstacle.filter(|_| is_drained || own.tainted) {
             // Rule V7: no other node may start the service, so its return saves a reset if the disk comes back.
             return (own.tainted && obstacle.is_fault()).then_some(self);
         }

@@ -12,6 +12,7 @@ use crate::base::limits::NODES_MAX;
 use crate::base::service::{Failure, Operation, Outcome, Plan, ServiceReport, State};
 use crate::base::{Directives, NodeId, NodeSet, ServiceId, View, ViewId};
 use crate::cluster::event::{FailedStart, Op, SelfFence, System};
+use crate::cluster::leaving::Handover;
 use crate::cluster::trace::ServiceEvent;
 use crate::wire::ServicesReport;
 
@@ -136,6 +137,16 @@ impl Services {
         self.supervisor.instances.iter().any(|instance| instance.own_report().has_writer)
     }
 
+    /// What has become of the services that this node has given up for a drain or a leave.
+    pub fn handover(&self) -> Handover {
+        let instances = &self.supervisor.instances;
+        match instances.iter().find(|instance| instance.displaced.is_some_and(|it| it.is_lost)) {
+            Some(lost) => Handover::Lost(lost.spec.id),
+            None if instances.iter().any(|instance| instance.displaced.is_some()) => Handover::UnderWay,
+            None => Handover::Done,
+        }
+    }
+
     /// May writes that a service has given up still be on their way (rule V7)?
     pub fn has_taint(&self) -> bool {
         self.supervisor.outdated_fault_ms.is_some() || self.supervisor.instances.iter().any(Instance::is_tainted)
@@ -234,6 +245,9 @@ impl Services {
             failure.take_if(|(_, until_ms)| cx.now_ms >= *until_ms);
         }
         self.learn_from_reports(cx);
+        if self.system == System::ShuttingDown {
+            self.begin_handover(cx);
+        }
         // With other members, a new plan waits for their reports. A node that is alone makes at most a few in a row.
         for _ in 0..PLANS_MAX {
             let overview = under(cx, &self.reports, self.plan);
@@ -331,6 +345,18 @@ impl Services {
         }
     }
 
+    /// Rule S3. This happens once in a leave, because this node's next report has the leave as an obstacle.
+    fn begin_handover(&mut self, cx: &Context<'_>) {
+        let overview = under(cx, &self.reports, self.plan);
+        for instance in &mut self.supervisor.instances {
+            if let Some(service) = overview.index(instance.spec.id)
+                && overview.obstacle(service, cx.me).is_none()
+            {
+                instance.displaced = Displaced::by_leave(service, cx.me, &overview);
+            }
+        }
+    }
+
     fn poll_request(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) {
         if let Some((request, _)) = self.request.take_if(|(_, until_ms)| cx.now_ms >= *until_ms) {
             effects.log(ServiceEvent::NotDone(request));
@@ -358,8 +384,9 @@ impl Services {
 
     /// The request that takes the drain of this node back.
     fn failed_drain(&self, cx: &Context<'_>) -> Option<ServiceRequest> {
-        let lost = self.supervisor.instances.iter().find(|it| it.displaced.is_some_and(|it| it.is_lost))?;
-        Some(ServiceRequest { verb: Verb::DrainFailed, service: lost.spec.id, node: Some(cx.me), force: false })
+        let Handover::Lost(service) = self.handover() else { return None };
+        let request = ServiceRequest { verb: Verb::DrainFailed, service, node: Some(cx.me), force: false };
+        cx.view.directives.drained.contains(cx.me).then_some(request)
     }
 
     fn update_report(&mut self, cx: &Context<'_>) {

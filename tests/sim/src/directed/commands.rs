@@ -542,7 +542,24 @@ pub(super) fn s3_drain_that_costs_a_service_is_taken_back() {
     assert!(is_drained(&both), "the operator has left the service no place");
 }
 
-/// S3: so is a drain whose stop fails, as beside a container that has a copy of the mount.
+/// S3: a leave is called off when the other nodes fail at the service. A shutdown is not.
+pub(super) fn s3_leave_that_costs_a_service_is_called_off() {
+    for defect in [Defect::Fails(Start), Defect::Hangs(Start), Defect::Crashes] {
+        let mut world = running(&[web(&[2, 3])]);
+        world.add_defect(defect, set(&[3]), DAEMON, FOREVER);
+        world.keep_off(node(2));
+        let mut shutdown = world.clone();
+        assert!(world.type_leave(node(2), Manner::IfHarmless, false));
+        assert!(world.run_until(200 * S, |world| !world.is_leaving(node(2))), "{defect:?}");
+        wait(&mut world, 60 * S);
+        arrives(&mut world, 2);
+
+        assert!(shutdown.type_leave(node(2), Manner::Shutdown, false));
+        reach(&mut shutdown, "node 2 has left", |world| world.all_in(set(&[1, 3])));
+    }
+}
+
+/// S3: a drain is also taken back if its stop fails, as beside a container that has a copy of the mount.
 pub(super) fn s3_drain_whose_stop_fails_is_taken_back() {
     for defect in [Defect::Fails(Stop), Defect::Hangs(Stop)] {
         let mut world = running(&[web(&[2, 3])]);

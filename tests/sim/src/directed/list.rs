@@ -518,6 +518,7 @@ macro_rules! each_directed_scenario {
             place_slow_crash_loop_fails_over,
             truth_drain_outlasts_the_disk_of_its_node,
             s3_drain_that_costs_a_service_is_taken_back,
+            s3_leave_that_costs_a_service_is_called_off,
             s3_drain_whose_stop_fails_is_taken_back,
             b8_votes_of_the_qdisk_change_only_on_the_qdisk,
             s4_last_node_without_a_network_is_replaced,

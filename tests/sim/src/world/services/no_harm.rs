@@ -139,9 +139,10 @@ impl World {
         }
         let is_harmless = fault == Lasting::Nothing && preview.down.is_empty() && !control_truth.has_paged;
         let paged = (is_harmless && truth.has_paged).then(|| "a false page".to_owned());
-        // A drain is taken back if the start fails, so the service returns to the node on which it ran.
+        // A drain or a leave is taken back if the start fails, so the service returns to the node on which it ran.
         let is_drain = matches!(command, Command::Request(_, request) if request.verb == Verb::Drain);
-        let returns = is_drain && fault == Lasting::Resource(Defect::Fails(Operation::Start)) && !hits_all;
+        let is_evacuation = is_drain || matches!(command, Command::Leave(_));
+        let returns = is_evacuation && fault == Lasting::Resource(Defect::Fails(Operation::Start)) && !hits_all;
         if fault.is_latent() && !returns {
             preview.down = ServiceSet::ALL;
         }
