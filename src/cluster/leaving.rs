@@ -16,10 +16,9 @@ use crate::base::ServiceId;
 
 /// Time limit for stopping the workload. If it is exceeded, the node stays in the cluster.
 const CLOSE_MS: u64 = 60_000;
-/// A reason to stay that passes by itself, such as a fence that is under way, gets this long.
+/// A reason to stay that passes by itself, such as a fence that is under way, gets this long. So do the starts of this
+/// node's services on other nodes. `systemctl stop quorate` waits for the whole leave, so slow starts are not awaited.
 const CHECK_MS: u64 = 20_000;
-/// The node waits this long for its services to run elsewhere. Behind a broken link it never learns that they do.
-const HANDOVER_MS: u64 = 120_000;
 /// The others keep a node in their view while they need its vote. It lends them that vote for this long, since they
 /// may be unmounting too.
 const ASK_MS: u64 = 120_000;
@@ -55,8 +54,6 @@ pub enum Leaving {
     Checking {
         /// The node stays if it has had no yes by then.
         until_ms: u64,
-        /// From this time on it does not wait for its services any more.
-        handover_end_ms: u64,
     },
     /// The core has been asked to leave.
     Asking {
@@ -164,15 +161,12 @@ impl Leaving {
             Leaving::Closing { manner: Manner::IfHarmless, .. } if outlook.is_stuck => self.stay(Stay::InUse),
             Leaving::Closing { until_ms, .. } if now_ms >= until_ms => self.stay(Stay::InUse),
             Leaving::Closing { .. } => Next::Wait,
-            Leaving::Checking { until_ms, handover_end_ms } => match (outlook.refused, outlook.handover) {
+            Leaving::Checking { until_ms } => match (outlook.refused, outlook.handover) {
                 (Some(why), _) if may_pass(why) && now_ms < until_ms => Next::Wait,
                 (Some(why), _) => self.stay(Stay::Needed(why)),
                 (None, _) if !is_closed => self.stay(Stay::InUse),
                 (None, Handover::Lost(service)) => self.stay(Stay::Lost(service)),
-                (None, Handover::UnderWay) if now_ms < handover_end_ms => {
-                    *self = Leaving::Checking { until_ms: now_ms + CHECK_MS, handover_end_ms };
-                    Next::Wait
-                }
+                (None, Handover::UnderWay) if now_ms < until_ms => Next::Wait,
                 (None, Handover::UnderWay | Handover::Done) => self.ask(now_ms, ASK_MS),
             },
             Leaving::Asking { .. } if outlook.may_go => self.end(End::Left),
@@ -190,7 +184,7 @@ impl Leaving {
     fn closed(&mut self, now_ms: u64, manner: Manner, outlook: Outlook) -> Next {
         match manner {
             Manner::IfHarmless => {
-                *self = Leaving::Checking { until_ms: now_ms + CHECK_MS, handover_end_ms: now_ms + HANDOVER_MS };
+                *self = Leaving::Checking { until_ms: now_ms + CHECK_MS };
                 self.turn(now_ms, true, outlook)
             }
             Manner::Shutdown | Manner::Now if !outlook.has_joined => self.end(End::Unasked),
@@ -278,14 +272,10 @@ mod tests {
         let ends = |end, result| {
             move |second| Outlook { handover: if second < end { Handover::UnderWay } else { result }, ..FREE }
         };
-        assert_eq!(actions(IfHarmless, true, ends(30, Handover::Done))[0], (30, Next::Ask));
-        assert_eq!(actions(IfHarmless, true, ends(30, Handover::Lost(web))), [(30, Next::Stay(Stay::Lost(web)))]);
-        assert_eq!(actions(IfHarmless, true, ends(999, Handover::Done))[0], (120, Next::Ask));
+        assert_eq!(actions(IfHarmless, true, ends(9, Handover::Done))[0], (9, Next::Ask));
+        assert_eq!(actions(IfHarmless, true, ends(9, Handover::Lost(web))), [(9, Next::Stay(Stay::Lost(web)))]);
+        assert_eq!(actions(IfHarmless, true, ends(999, Handover::Done))[0], (20, Next::Ask));
         assert_eq!(actions(Shutdown, true, ends(0, Handover::Lost(web)))[0], (0, Next::Ask));
-
-        let fence = |second| (40..45).contains(&second).then_some(RequestRefused::NotActive);
-        let beside_a_fence = |second| Outlook { refused: fence(second), ..ends(50, Handover::Done)(second) };
-        assert_eq!(actions(IfHarmless, true, beside_a_fence)[0], (50, Next::Ask));
     }
 
     #[test]

@@ -101,7 +101,7 @@ impl Display for WithNames<'_, Stay> {
             }
             Stay::Lost(service) => write!(
                 f,
-                "no other node could start service {}, so the service returns to this node; see `service list`.",
+                "no other node could start service {}; see `service list`. `leave now` leaves anyway.",
                 WithNames(self.0, service)
             ),
             Stay::Needed(RequestRefused::Impeded(impediment)) => WithNames(self.0, impediment).fmt(f),

@@ -6,7 +6,7 @@ use crate::base::directives::Flags;
 use crate::base::service::{Obstacle, State};
 use crate::base::{NodeId, NodeSet};
 
-/// A service that ran on this node when it was drained or began to leave, or ran nowhere, and has not run elsewhere since.
+/// A service that a drain or a leave has taken this node from, and that has not run elsewhere since.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Displaced {
     /// The nodes that were expected to take it.
@@ -36,19 +36,19 @@ impl Displaced {
         })
     }
 
-    /// The same for a node that begins to leave. The other nodes do not end their pauses for a leave, and its preview
-    /// has not counted on them.
+    /// The same for a node that begins to leave. Like the preview of a leave, this counts only the node's own services,
+    /// and no heir that pauses after a failure.
     pub fn by_leave(service: usize, me: NodeId, overview: &Overview<'_>) -> Option<Displaced> {
         let has_heir = allowed(service, me, overview).iter().any(|node| is_fit_soon(service, node, overview));
-        Displaced::new(service, me, overview).filter(|_| has_heir)
+        let is_here = matches!(overview.report(service, me).state, State::Starting | State::Running);
+        Displaced::new(service, me, overview).filter(|_| is_here && has_heir)
     }
 
     /// The state after the latest reports. `None` once the drain or the leave stands.
-    pub fn follow(mut self, service: usize, me: NodeId, overview: &Overview<'_>) -> Option<Displaced> {
+    pub fn follow(mut self, service: usize, me: NodeId, leaves: bool, overview: &Overview<'_>) -> Option<Displaced> {
         let is_wanted = !overview.directive(service).flags.intersects(Flags::STOPPED | Flags::FROZEN);
         let own = overview.report(service, me);
         let is_drained = overview.view.directives.drained.contains(me);
-        let leaves = own.obstacle == Some(Obstacle::ShuttingDown);
         let may_return = overview.specs[service].rank(me).is_some() && (is_drained || leaves);
         if !is_wanted || !may_return {
             return None;
@@ -63,7 +63,7 @@ impl Displaced {
             return (own.tainted && obstacle.is_fault()).then_some(self);
         }
         // The coordinator may have taken the request already, so no command may report success any more.
-        if self.is_lost {
+        if self.is_lost && is_drained {
             return Some(self);
         }
         let runs = |node| overview.report(service, node).state == State::Running;

@@ -245,9 +245,6 @@ impl Services {
             failure.take_if(|(_, until_ms)| cx.now_ms >= *until_ms);
         }
         self.learn_from_reports(cx);
-        if self.system == System::ShuttingDown {
-            self.begin_handover(cx);
-        }
         // With other members, a new plan waits for their reports. A node that is alone makes at most a few in a row.
         for _ in 0..PLANS_MAX {
             let overview = under(cx, &self.reports, self.plan);
@@ -345,18 +342,6 @@ impl Services {
         }
     }
 
-    /// Rule S3. This happens once in a leave, because this node's next report has the leave as an obstacle.
-    fn begin_handover(&mut self, cx: &Context<'_>) {
-        let overview = under(cx, &self.reports, self.plan);
-        for instance in &mut self.supervisor.instances {
-            if let Some(service) = overview.index(instance.spec.id)
-                && overview.obstacle(service, cx.me).is_none()
-            {
-                instance.displaced = Displaced::by_leave(service, cx.me, &overview);
-            }
-        }
-    }
-
     fn poll_request(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) {
         if let Some((request, _)) = self.request.take_if(|(_, until_ms)| cx.now_ms >= *until_ms) {
             effects.log(ServiceEvent::NotDone(request));
@@ -367,14 +352,18 @@ impl Services {
         }
     }
 
-    /// Takes from the members' reports what needs no agreement: that a service has run, how a drain goes, and an
-    /// operator's `forget`.
+    /// Takes from the members' reports what needs no agreement: that a service has run, how a drain or a leave goes,
+    /// and an operator's `forget`.
     fn learn_from_reports(&mut self, cx: &Context<'_>) {
         let overview = under(cx, &self.reports, self.plan);
         self.request.take_if(|(own, _)| own.verb == Verb::Forget && overview.outdated(own.service).is_empty());
+        let leaves = self.system == System::ShuttingDown;
         for instance in &mut self.supervisor.instances {
             let service = cx.specs.iter().position(|spec| spec.is_unchanged(&instance.spec));
-            instance.displaced = instance.displaced.and_then(|it| it.follow(service?, cx.me, &overview));
+            if leaves && instance.displaced.is_none() {
+                instance.displaced = service.and_then(|service| Displaced::by_leave(service, cx.me, &overview));
+            }
+            instance.displaced = instance.displaced.and_then(|it| it.follow(service?, cx.me, leaves, &overview));
             match service {
                 Some(service) => instance.note_current(|| overview.has_run(service)),
                 None => instance.note_outdated(overview.is_requested(Verb::Forget, instance.spec.id)),

@@ -544,7 +544,7 @@ pub(super) fn s3_drain_that_costs_a_service_is_taken_back() {
 
 /// S3: a leave is called off when the other nodes fail at the service. A shutdown is not.
 pub(super) fn s3_leave_that_costs_a_service_is_called_off() {
-    for defect in [Defect::Fails(Start), Defect::Hangs(Start), Defect::Crashes] {
+    for defect in [Defect::Fails(Start), Defect::Crashes] {
         let mut world = running(&[web(&[2, 3])]);
         world.add_defect(defect, set(&[3]), DAEMON, FOREVER);
         world.keep_off(node(2));
@@ -557,6 +557,16 @@ pub(super) fn s3_leave_that_costs_a_service_is_called_off() {
         assert!(shutdown.type_leave(node(2), Manner::Shutdown, false));
         reach(&mut shutdown, "node 2 has left", |world| world.all_in(set(&[1, 3])));
     }
+
+    // `systemctl stop quorate` stops the services first. A failure that is over by the leave does not count.
+    let mut world = running(&[web(&[2, 3])]);
+    world.add_defect(Defect::Fails(Start), set(&[3]), DAEMON, 5 * S);
+    world.keep_off(node(2));
+    world.shut_down(node(2));
+    wait(&mut world, 60 * S);
+    arrives(&mut world, 3);
+    assert!(world.type_leave(node(2), Manner::IfHarmless, false));
+    reach(&mut world, "node 2 has left", |world| world.all_in(set(&[1, 3])));
 }
 
 /// S3: a drain is also taken back if its stop fails, as beside a container that has a copy of the mount.
