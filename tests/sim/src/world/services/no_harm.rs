@@ -151,6 +151,10 @@ impl World {
         if matches!(command, Command::Boot(_)) && fault.is_of_network() {
             preview.names_a_fence = self.has_settled_its_split() && !control.has_settled_its_split();
         }
+        // Likewise, the others may have needed the vote of a member that blocks them for lack of its disk.
+        if matches!(command, Command::Boot(_)) && fault == Lasting::DiskDead {
+            preview.names_a_fence = control.has_a_blocking_member() && !self.has_a_blocking_member();
+        }
         if let Some(harm) = self.harm_beside(&control, preview).or(paged) {
             self.checker.fail("HARM", self.now, format!("{harm}, after {command:?} beside {fault:?}"));
         }
@@ -191,6 +195,11 @@ impl World {
     fn has_settled_its_split(&self) -> bool {
         let mut all = self.settings.nodes.iter().filter_map(|node| self.status_of(node));
         all.any(|status| status.quorate && status.silent().is_empty())
+    }
+
+    fn has_a_blocking_member(&self) -> bool {
+        let mut all = self.settings.nodes.iter().filter_map(|node| self.status_of(node));
+        all.any(|status| status.quorate && !status.blocking().is_empty())
     }
 
     fn has_a_working_member(&self) -> bool {
