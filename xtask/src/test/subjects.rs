@@ -82,7 +82,7 @@ pub const SUBJECTS: &[Subject] = &[
     Subject {
         name: "packages",
         paths: "dist/debian/ dist/quorate.spec xtask/src/package/ src/agent/host/ src/agent/net/cards src/drv/net/ \
-                src/cli/child src/cli/system tests/system/src/containers tests/system/src/vm/debian",
+                src/cli/child src/cli/system tests/system/src/containers",
         tests: "release containers::package vm::debian vm::fstab vm::networks vm::own-card vm::open-iscsi \
                 vm::like-rhel",
     },
@@ -106,6 +106,7 @@ pub const SUBJECTS: &[Subject] = &[
     Subject { name: "storage trials", paths: "tests/system/src/vm/formed/storage", tests: "vm::storage" },
     Subject { name: "thin pool trials", paths: "tests/system/src/vm/formed/thin-pool/", tests: "vm::thin-pool" },
     Subject { name: "lock trials", paths: "tests/system/src/vm/locks/", tests: "vm::locks" },
+    Subject { name: "boots of Debian", paths: "tests/system/src/vm/debian", tests: "vm::debian" },
     Subject { name: "procedures", paths: "tests/system/src/vm/setup/operations.rs", tests: "vm::operations" },
     Subject { name: "mistakes", paths: "tests/system/src/vm/setup/mistakes.rs", tests: "vm::setup-mistakes" },
     Subject {

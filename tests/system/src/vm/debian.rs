@@ -149,8 +149,8 @@ fn serves(story: &Story, watch: &Watch<'_>, id: u8, marks: &Marks, times: usize)
     // The system also writes to this console.
     let mount = mount.lines().find(|line| line.starts_with(MOUNT_POINT)).context("findmnt shows no mount")?;
     story.saw(format_args!("node {id}: {}", mount.split_whitespace().collect::<Vec<_>>().join(" ")));
-    // Read on another node, if there is one.
-    let served = format!("wc -l < {SERVED}node{id}");
+    // Read on another node, if there is one. That node may mount later than this one.
+    let served = format!("cat {SERVED}node{id} | wc -l");
     wait::until(&format!("{times} runs of the service on node {id}"), RECOVERED_WITHIN, || {
         let printed = watch.lab.node(1)?.command(&served, RECOVERED_WITHIN)?;
         Ok(printed.lines().any(|line| line.trim() == times.to_string()).then_some(()))
