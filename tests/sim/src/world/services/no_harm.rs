@@ -151,9 +151,11 @@ impl World {
         if matches!(command, Command::Boot(_)) && fault.is_of_network() {
             preview.names_a_fence = self.has_settled_its_split() && !control.has_settled_its_split();
         }
-        // Likewise, the others may have needed the vote of a member that blocks them for lack of its disk.
+        // Likewise, a member without its disk may have been kept for its vote, or because its service had no heir.
         if matches!(command, Command::Boot(_)) && fault == Lasting::DiskDead {
-            preview.names_a_fence = control.has_a_blocking_member() && !self.has_a_blocking_member();
+            let is_back = |spec| control.servers_of(spec).is_empty() && !self.servers_of(spec).is_empty();
+            let is_unblocked = control.has_a_blocking_member() && !self.has_a_blocking_member();
+            preview.names_a_fence = is_unblocked || self.settings.services.iter().any(is_back);
         }
         if let Some(harm) = self.harm_beside(&control, preview).or(paged) {
             self.checker.fail("HARM", self.now, format!("{harm}, after {command:?} beside {fault:?}"));
