@@ -178,7 +178,9 @@ impl World {
         let typed = self.services.typed.iter().filter(|(by, typed)| (*by, typed.verb, typed.service) == key).count();
         let amendments = self.checker.ancestors(view.id).filter_map(|known| known.amendment);
         let done = amendments.filter(|done| (done.by, done.request.verb, done.request.service) == key).count();
-        let is_meddled = self.checker.history_of(view.id, request.service).any(|(_, spec)| self.was_meddled(spec));
+        // A definition that cannot be stopped also outlasts the configurations that do not have its service.
+        let specs = self.checker.ancestors(view.id).flat_map(|it| &self.checker.settings_of(it.view.config).services);
+        let is_meddled = specs.filter(|spec| spec.id == request.service).any(|spec| self.was_meddled(spec));
         match request.verb {
             Verb::Conflict if !is_meddled => self.fail_service("V4", format!("false alarm: {request:?}")),
             Verb::DrainFailed if self.services.answered_drains.contains(by) => {
