@@ -10,7 +10,7 @@ use std::fmt;
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::ops::Range;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -300,15 +300,20 @@ impl Shared {
     }
 
     fn carry_commands(&self, from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {
-        let mut pdu = vec![0; HEADER_BYTES];
-        loop {
-            read_pdu(from, &mut pdu)?;
-            let path = self.passed(is_command(&pdu))?;
+        // A thread of its own notes the arrivals, or the delays of a slow path would add up in the queue.
+        let (from, (sender, arrivals)) = (from.try_clone()?, mpsc::channel());
+        std::thread::spawn(move || {
+            let mut pdu = Vec::new();
+            while read_pdu(&from, &mut pdu).is_ok() && sender.send((Instant::now(), pdu.clone())).is_ok() {}
+        });
+        for (arrived, mut pdu) in arrivals {
+            let path = self.passed(is_command(&pdu).then_some(arrived))?;
             spoil(&mut pdu, path);
             self.state().name_session(&mut pdu);
             self.state().track(&pdu);
             to.write_all(&pdu)?;
         }
+        Ok(())
     }
 
     fn carry_answers(&self, from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {
@@ -316,7 +321,7 @@ impl Shared {
         loop {
             read_pdu(from, &mut pdu)?;
             self.state().track(&pdu);
-            if self.passed(false)? != Path::Blocked {
+            if self.passed(None)? != Path::Blocked {
                 // At the latest, the next ping brings these out.
                 to.write_all(&std::mem::take(&mut held))?;
             } else if !matches!(pdu[0], NOP_IN | LOGIN_RESPONSE) {
@@ -327,9 +332,9 @@ impl Shared {
         }
     }
 
-    /// Waits while the path holds this PDU back, then returns the state of the path.
-    fn passed(&self, command: bool) -> io::Result<Path> {
-        let arrived = Instant::now();
+    /// Waits while the path holds a PDU back, then returns the state of the path. `command`: when the PDU has arrived,
+    /// if it is a command.
+    fn passed(&self, command: Option<Instant>) -> io::Result<Path> {
         let mut state = self.state();
         loop {
             if state.closed {
@@ -337,7 +342,7 @@ impl Shared {
             }
             let wait = match state.path {
                 Path::Hang => None,
-                Path::Slow(by) if command => Some(by.saturating_sub(arrived.elapsed())),
+                Path::Slow(by) if let Some(arrived) = command => Some(by.saturating_sub(arrived.elapsed())),
                 _ => Some(Duration::ZERO),
             };
             state = match wait {
