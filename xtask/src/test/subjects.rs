@@ -68,9 +68,7 @@ pub const SUBJECTS: &[Subject] = &[
     Subject {
         name: "setup",
         paths: "src/cli/setup/ src/cli/remote tests/system/src/vm/setup/ tests/system/src/vm/setup/guest.rs \
-                docs/guide/quick-start.md docs/guide/iscsi-target.md docs/guide/gfs2.md docs/guide/nfs.md \
-                docs/guide/services.md docs/guide/nodes.md docs/guide/disks.md docs/guide/settings.md \
-                docs/guide/stop-and-uninstall.md docs/guide/disaster-recovery.md docs/guide/monitoring.md",
+                docs/guide/quick-start.md",
         tests: "vm::setup vm::iscsi-target vm::upkeep vm::formed vm::web-server vm::operations vm::kvm-hosts vm::nfs \
                 vm::from-0-1",
     },
@@ -107,7 +105,20 @@ pub const SUBJECTS: &[Subject] = &[
     Subject { name: "thin pool trials", paths: "tests/system/src/vm/formed/thin-pool/", tests: "vm::thin-pool" },
     Subject { name: "lock trials", paths: "tests/system/src/vm/locks/", tests: "vm::locks" },
     Subject { name: "boots of Debian", paths: "tests/system/src/vm/debian", tests: "vm::debian" },
-    Subject { name: "procedures", paths: "tests/system/src/vm/setup/operations.rs", tests: "vm::operations" },
+    Subject {
+        name: "procedures",
+        paths: "tests/system/src/vm/setup/operations.rs docs/guide/gfs2.md docs/guide/nodes.md docs/guide/disks.md \
+                docs/guide/stop-and-uninstall.md docs/guide/disaster-recovery.md",
+        tests: "vm::operations",
+    },
+    Subject {
+        name: "upkeep",
+        paths: "docs/guide/monitoring.md docs/guide/settings.md docs/guide/stop-and-uninstall.md",
+        tests: "vm::upkeep",
+    },
+    Subject { name: "page on services", paths: "docs/guide/services.md", tests: "vm::web-server" },
+    Subject { name: "page on NFS", paths: "docs/guide/nfs.md", tests: "vm::nfs" },
+    Subject { name: "page on a target", paths: "docs/guide/iscsi-target.md", tests: "vm::iscsi-target" },
     Subject { name: "mistakes", paths: "tests/system/src/vm/setup/mistakes.rs", tests: "vm::setup-mistakes" },
     Subject {
         name: "guest trials",
