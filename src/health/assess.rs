@@ -190,8 +190,13 @@ fn standbys(service: &ServiceStatus<'_>, emit: Emit<'_>) {
 /// The other nodes that do not use the storage. One that is not known to have failed is probably booting.
 fn absent_nodes(facts: &Facts<'_>, emit: Emit<'_>) {
     let status = facts.status;
+    // A member that the coordinator hears is running, and may own a service. Nobody must be told to boot it.
+    let unheard = status.nodes_with(|node| status.quorate && node.member).intersection(status.out_of_earshot());
+    if !unheard.is_empty() {
+        emit(Trouble::BrokenLink.after(BRIEF_MS).of_nodes(unheard.union(NodeSet::of(status.node))));
+    }
     let grace_of = |node: &NodeStatus| match (node.member, node.alive) {
-        _ if node.id == status.node => None,
+        _ if node.id == status.node || unheard.contains(node.id) => None,
         (true, true) if node.flags.contains(NodeFlags::GATE_OPEN) => None,
         (true, false) => Some(BRIEF_MS),
         (false, _) if facts.host.failed_nodes.contains(node.id) => Some(0),

@@ -163,8 +163,8 @@ pub const fn remedy(trouble: Trouble) -> Remedy {
         ),
         Trouble::BrokenLink => (
             "Fix the network or the firewall between those nodes.",
-            "This node hears them all, so the cluster keeps running. If the node that connects them leaves or fails, \
-             one of them is fenced.",
+            "Another node reaches them all, so the cluster keeps running. If that node fails or reboots, one of them \
+             is fenced.",
             "network.md",
         ),
         Trouble::LargeFrames => (

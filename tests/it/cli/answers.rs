@@ -8,6 +8,7 @@ use quorate::base::limits::DATA_DISKS_MAX;
 use quorate::base::lockspace::{LockspaceError, LockspaceName};
 use quorate::base::trace::Ring;
 use quorate::base::{ClusterId, ConfigStamp, Incarnation, NodeSet, PrKey};
+use quorate::cluster::requests::Impediment;
 use quorate::cluster::status::{DataStatus, NodeStatus, QdiskStatus, Stage, Status, TargetRefusal, Waiting};
 use quorate::cluster::trace::DrainWait;
 use quorate::config::hook;
@@ -495,7 +496,7 @@ fn a_silent_node_that_uses_the_quorum_disk_is_not_offline() {
 #[test]
 fn status_names_the_known_cause_of_a_silence() {
     let (mut status, mut all) = (active(), String::new());
-    status.nodes[2].alive = false;
+    (status.nodes[2].alive, status.impediment) = (false, Some(Impediment::Silent(set(&[3]))));
     let (none, third) = (NodeSet::EMPTY, set(&[3]));
     for (case, waiting, other_key, leaving, now_ms) in [
         ("other key, member", Waiting::Nothing, third, None, 95_000),

@@ -96,7 +96,17 @@ const STATES: &[(Edit, u64, &str)] = &[
     (|w| off(w, 4), 0, "degraded: my-vm4 is offline"),
     (|w| off(w, 3), 600, "degraded: my-vm3 is offline"),
     (|w| off(off(w, 3), 5), 600, "degraded: my-vm3, my-vm5 are offline"),
-    (|w| w.and(|w| w.status.nodes[2].alive = false), 5, "degraded: my-vm3 is offline"),
+    (
+        |w| w.and(|w| (w.status.nodes[2].alive, w.status.impediment) = (false, Some(Impediment::Silent(set(&[3]))))),
+        5,
+        "degraded: my-vm3 is offline",
+    ),
+    // The coordinator still hears it.
+    (
+        |w| w.and(|w| w.status.nodes[2].alive = false),
+        5,
+        "degraded: some members cannot reach each other: my-vm1, my-vm3",
+    ),
     (|w| lacks(w, NodeFlags::GATE_OPEN | NodeFlags::QDISK_OK), 600, "degraded: my-vm5 is offline"),
     (|w| lacks(w, NodeFlags::DATA_OK), 5, "degraded: a data disk does not work on my-vm5"),
     (|w| lacks(w, NodeFlags::QDISK_OK), 15, "degraded: the quorum disk is not usable on my-vm5"),

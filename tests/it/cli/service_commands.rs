@@ -3,7 +3,9 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixListener;
+use std::process::Command;
 
+use quorate::api::report::CommittedView;
 use quorate::api::{Client, Exit};
 use quorate::base::ServiceId;
 use quorate::config::hook::Kinds;
@@ -11,7 +13,8 @@ use quorate::config::service::{Kind, Resource, Resources, Service, Services};
 use quorate::config::{Cluster, Hook, schema};
 use serde_json::Value;
 
-use crate::support::lab::{Lab, tolerate_stalls};
+use crate::support::lab::{Lab, own_address, tolerate_stalls};
+use crate::support::namespace::inside;
 use crate::support::process::{wait_for, wait_until};
 use crate::support::text::unwrapped;
 
@@ -184,6 +187,34 @@ fn a_change_that_removes_a_stopped_service_is_not_taken_back() {
     assert!(next.services.push(&changed));
     let line = format!("config apply --yes {}", operator.0.write_config("next", &next));
     operator.types(&line, 1, "not all services run as configured").types("config status", 0, "Configuration 2 ");
+}
+
+/// The command could not see whether a service is stuck on the member that it does not hear.
+#[test]
+fn a_change_of_services_is_refused_behind_a_broken_link() {
+    // The kernel consults its table of local addresses before any other rule, unless that table's rule is moved.
+    if !inside("ip rule add priority 100 lookup local; ip rule delete priority 0") {
+        return;
+    }
+    let Operator(lab) = Operator::new("broken-link");
+    let _agents = lab.start_all();
+    let view: CommittedView = serde_json::from_str(&lab.quorate(1, &["cluster", "view", "--json"]).1).unwrap();
+    let coordinator = view.view.unwrap().coordinator.unwrap();
+    let (one, other) = (coordinator % 3 + 1, (coordinator + 1) % 3 + 1);
+    for (from, to) in [(one, other), (other, one)] {
+        let rule = format!("rule add priority 10 from {} to {} blackhole", own_address(from), own_address(to));
+        assert!(Command::new("ip").args(rule.split(' ')).status().unwrap().success());
+    }
+    wait_for("the link counts as broken", || {
+        let text = lab.quorate(one, &["status"]).1;
+        if text.contains("broken-link") { Ok(()) } else { Err(text) }
+    });
+
+    let next = lab.write_config("next", &Cluster { version: 2, services: Services::NONE, ..lab.cluster.clone() });
+    let (code, _, why) = lab.quorate(one, &["config", "apply", "--yes", &next]);
+    assert!(code == Some(5) && unwrapped(&why).contains(&format!("cannot reach my-vm{other}")), "{code:?}: {why}");
+    let (code, out, why) = lab.quorate(coordinator, &["config", "apply", "--yes", &next]);
+    assert_eq!(code, Some(0), "the advice does not work: {out}{why}");
 }
 
 #[test]

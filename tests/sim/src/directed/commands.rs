@@ -701,7 +701,10 @@ pub(super) fn s6_leave_is_refused_beside_a_broken_link() {
     for qdisk in [false, true] {
         let mut world = shipped(3, qdisk, &[web(&[2, 3])]);
         world.cut(&[node(2)], &[node(3)], true);
-        assert!(world.troubles_after(node(1), 20 * S).contains(Trouble::BrokenLink));
+        for id in 1..=3 {
+            let troubles = world.troubles_after(node(id), 20 * S);
+            assert!(troubles.contains(Trouble::BrokenLink) && !troubles.contains(Trouble::NodeOffline), "node {id}");
+        }
         assert!(!world.type_leave(node(1), Manner::IfHarmless, false));
     }
 }
