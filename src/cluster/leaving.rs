@@ -92,6 +92,8 @@ pub enum Handover {
     Done,
     /// Another node is still trying to start one.
     UnderWay,
+    /// This service has failed on all nodes that could take it, and one of them is trying again.
+    Failing(ServiceId),
     /// No node is left to try this service.
     Lost(ServiceId),
 }
@@ -165,8 +167,8 @@ impl Leaving {
                 (Some(why), _) if may_pass(why) && now_ms < until_ms => Next::Wait,
                 (Some(why), _) => self.stay(Stay::Needed(why)),
                 (None, _) if !is_closed => self.stay(Stay::InUse),
-                (None, Handover::Lost(service)) => self.stay(Stay::Lost(service)),
-                (None, Handover::UnderWay) if now_ms < until_ms => Next::Wait,
+                (None, Handover::UnderWay | Handover::Failing(_)) if now_ms < until_ms => Next::Wait,
+                (None, Handover::Failing(service) | Handover::Lost(service)) => self.stay(Stay::Lost(service)),
                 (None, Handover::UnderWay | Handover::Done) => self.ask(now_ms, ASK_MS),
             },
             Leaving::Asking { .. } if outlook.may_go => self.end(End::Left),
@@ -275,6 +277,7 @@ mod tests {
         assert_eq!(actions(IfHarmless, true, ends(9, Handover::Done))[0], (9, Next::Ask));
         assert_eq!(actions(IfHarmless, true, ends(9, Handover::Lost(web))), [(9, Next::Stay(Stay::Lost(web)))]);
         assert_eq!(actions(IfHarmless, true, ends(999, Handover::Done))[0], (20, Next::Ask));
+        assert_eq!(actions(IfHarmless, true, ends(9, Handover::Failing(web))), [(20, Next::Stay(Stay::Lost(web)))]);
         assert_eq!(actions(Shutdown, true, ends(0, Handover::Lost(web)))[0], (0, Next::Ask));
     }
 

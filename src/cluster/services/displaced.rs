@@ -3,7 +3,7 @@
 
 use super::overview::{Overview, may_start};
 use crate::base::directives::Flags;
-use crate::base::service::{Obstacle, State};
+use crate::base::service::{Failure, Obstacle, ServiceReport, State};
 use crate::base::{NodeId, NodeSet};
 
 /// A service that a drain or a leave has taken this node from, and that has not run elsewhere since.
@@ -11,8 +11,10 @@ use crate::base::{NodeId, NodeSet};
 pub(super) struct Displaced {
     /// The nodes that were expected to take it.
     heirs: NodeSet,
+    /// The nodes on which it has failed since, even if they try again.
+    faltered: NodeSet,
     /// The nodes that have given it up since.
-    pub failed: NodeSet,
+    failed: NodeSet,
     /// This node cannot stop it, or no node is left to try it.
     pub is_lost: bool,
 }
@@ -31,17 +33,33 @@ impl Displaced {
         let is_on_its_way = !overview.view.members.iter().any(runs) && overview.report(service, me).give_ups == 0;
         ((runs(me) || is_on_its_way) && !heirs.is_empty()).then_some(Displaced {
             heirs,
+            faltered: NodeSet::EMPTY,
             failed: NodeSet::EMPTY,
             is_lost: false,
         })
     }
 
-    /// The same for a node that begins to leave. Like the preview of a leave, this counts only the node's own services,
-    /// and no heir that pauses after a failure.
+    /// The same for a node that begins to leave. Like the preview of a leave, this counts only the node's own services.
     pub fn by_leave(service: usize, me: NodeId, overview: &Overview<'_>) -> Option<Displaced> {
-        let has_heir = allowed(service, me, overview).iter().any(|node| is_fit_soon(service, node, overview));
         let is_here = matches!(overview.report(service, me).state, State::Starting | State::Running);
-        Displaced::new(service, me, overview).filter(|_| is_here && has_heir)
+        if is_here { Displaced::new(service, me, overview) } else { None }
+    }
+
+    /// Notes the failures that lie between two reports of another node.
+    pub fn note(&mut self, node: NodeId, old: ServiceReport, new: ServiceReport) {
+        if new.give_ups > old.give_ups {
+            self.failed.set(node, true);
+        }
+        // A failure that repeats itself shows only as the end of a run.
+        let is_new = new.failure != old.failure || (old.state == State::Running && new.state != State::Running);
+        if is_new && new.failure.is_some_and(Failure::is_fault) {
+            self.faltered.set(node, true);
+        }
+    }
+
+    /// Has it failed on every heir, although one may be trying again?
+    pub fn is_failing(self) -> bool {
+        self.heirs.is_subset(self.faltered.union(self.failed))
     }
 
     /// The state after the latest reports. `None` once the drain or the leave stands.
@@ -57,8 +75,8 @@ impl Displaced {
         if own.state.holds() || !overview.behind().is_empty() {
             return Some(self);
         }
-        // The obstacle of a leave ends with the leave. A tainted node leaves anyway, since its fence frees the service.
-        if let Some(obstacle) = own.obstacle.filter(|_| is_drained || own.tainted) {
+        // The obstacle of a leave ends with the leave.
+        if is_drained && let Some(obstacle) = own.obstacle {
             // Rule V7: no other node may start the service, so its return saves a reset if the disk comes back.
             return (own.tainted && obstacle.is_fault()).then_some(self);
         }
@@ -76,7 +94,8 @@ impl Displaced {
         };
         self.heirs = self.heirs.iter().filter(|node| !is_kept_off(node)).collect();
         // A node that has failed keeps the service for long if the others have failed recently too.
-        let is_kept = !overview.holders(service).intersection(self.failed).is_empty();
+        let mut keepers = overview.holders(service).intersection(self.failed).iter();
+        let is_kept = keepers.any(|node| overview.report(service, node).state != State::Stopping);
         let gets_a_turn = |node| !is_kept || overview.report(service, node).failure.is_none();
         let is_trying = |node| is_fit_soon(service, node, overview) && gets_a_turn(node);
         self.is_lost = !allowed(service, me, overview).without(self.failed).iter().any(is_trying);

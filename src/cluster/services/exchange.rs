@@ -139,12 +139,14 @@ impl Services {
 
     /// What has become of the services that this node has given up for a drain or a leave.
     pub fn handover(&self) -> Handover {
-        let instances = &self.supervisor.instances;
-        match instances.iter().find(|instance| instance.displaced.is_some_and(|it| it.is_lost)) {
-            Some(lost) => Handover::Lost(lost.spec.id),
-            None if instances.iter().any(|instance| instance.displaced.is_some()) => Handover::UnderWay,
-            None => Handover::Done,
+        let displaced = || self.supervisor.instances.iter().filter_map(|it| Some((it.spec.id, it.displaced?)));
+        if let Some((service, _)) = displaced().find(|(_, it)| it.is_lost) {
+            return Handover::Lost(service);
         }
+        if let Some((service, _)) = displaced().find(|(_, it)| it.is_failing()) {
+            return Handover::Failing(service);
+        }
+        if displaced().next().is_some() { Handover::UnderWay } else { Handover::Done }
     }
 
     /// May writes that a service has given up still be on their way (rule V7)?
@@ -214,10 +216,8 @@ impl Services {
             {
                 effects.log(ServiceEvent::Warned(spec.id, from, warning));
             }
-            if new.give_ups > old.give_ups
-                && let Some(displaced) = self.supervisor.instance(spec.id).and_then(|it| it.displaced.as_mut())
-            {
-                displaced.failed.set(from, true);
+            if let Some(displaced) = self.supervisor.instance(spec.id).and_then(|it| it.displaced.as_mut()) {
+                displaced.note(from, old, new);
             }
             if new.tainted && !old.tainted {
                 effects.log(ServiceEvent::Tainted(spec.id, from));
@@ -357,7 +357,8 @@ impl Services {
     fn learn_from_reports(&mut self, cx: &Context<'_>) {
         let overview = under(cx, &self.reports, self.plan);
         self.request.take_if(|(own, _)| own.verb == Verb::Forget && overview.outdated(own.service).is_empty());
-        let leaves = self.system == System::ShuttingDown;
+        // A tainted node waits for none of its services, since the tainted one stays down until that node is fenced.
+        let leaves = self.system == System::ShuttingDown && !self.has_taint();
         for instance in &mut self.supervisor.instances {
             let service = cx.specs.iter().position(|spec| spec.is_unchanged(&instance.spec));
             if leaves && instance.displaced.is_none() {

@@ -1,8 +1,8 @@
 //! Routine commands beside one fault: they stop nothing that would have run, and reset nobody.
 
 use quorate::base::directives::Verb;
-use quorate::base::service::Obstacle;
 use quorate::base::service::Operation::{Probe, Start, Stop};
+use quorate::base::service::{Obstacle, State};
 use quorate::cluster::event::Grade;
 use quorate::cluster::leaving::Manner;
 use quorate::cluster::services::NoPlace;
@@ -14,6 +14,7 @@ use quorate::health::Trouble;
 use quorate::scsi::target::Personality;
 
 use super::*;
+use crate::DeadStop;
 use crate::world::Defect;
 
 /// V3, S3: each wish that can stop a service meets a stop that hangs, and then ends. The service runs again in place.
@@ -569,6 +570,60 @@ pub(super) fn s3_leave_that_costs_a_service_is_called_off() {
     reach(&mut world, "node 2 has left", |world| world.all_in(set(&[1, 3])));
 }
 
+/// Types a leave on node 2, and waits for its end. True if that node has stayed.
+fn leave_is_called_off(world: &mut World) -> bool {
+    assert!(world.type_leave(node(2), Manner::IfHarmless, false));
+    assert!(world.run_until(200 * S, |world| !world.is_leaving(node(2))));
+    world.all_in(set(&[1, 2, 3]))
+}
+
+/// S3: a leave is also called off beside a crash loop that outlasts its wait, and when it is repeated at once.
+pub(super) fn s3_leave_beside_a_failing_heir_is_called_off_again() {
+    for defects in [&[Defect::Fails(Start)][..], &[Defect::Crashes, Defect::Slow]] {
+        let mut world = running(&[ServiceSpec { restarts: 5, ..web(&[2, 3]) }]);
+        defects.iter().for_each(|defect| world.add_defect(*defect, set(&[3]), DAEMON, FOREVER));
+        world.keep_off(node(2));
+        for round in 0..2 {
+            assert!(leave_is_called_off(&mut world), "{defects:?}, round {round}");
+            assert!(world.run_until(200 * S, |world| world.report_of(node(2), 0).unwrap().state == State::Running));
+        }
+    }
+}
+
+/// S3: a node that had a failure earlier gets its turn, even if the first heir needs time to clean up.
+pub(super) fn s3_leave_waits_for_the_turn_of_the_last_heir() {
+    let mut world = running(&[web(&[2, 3, 1])]);
+    command(&mut world, Verb::Move, 1);
+    arrives(&mut world, 1);
+    wait(&mut world, 20 * S);
+    world.end_resource(DAEMON);
+    wait(&mut world, 20 * S);
+    command(&mut world, Verb::Drain, 1);
+    arrives(&mut world, 2);
+    command(&mut world, Verb::Undrain, 1);
+    wait(&mut world, 5 * S);
+    assert!(world.report_of(node(1), 0).unwrap().failure.is_some(), "not reached: the earlier failure");
+    world.add_defect(Defect::Fails(Start), set(&[3]), DAEMON, FOREVER);
+    world.add_defect(Defect::Slow, set(&[3]), MOUNT, FOREVER);
+    world.keep_off(node(2));
+    assert!(!leave_is_called_off(&mut world));
+    arrives(&mut world, 1);
+}
+
+/// S3, V7: a service whose disk has failed runs elsewhere only after the leave, which therefore waits for no other.
+pub(super) fn s3_leave_of_a_tainted_node_waits_for_no_service() {
+    let options = Options { dead_stop: DeadStop::Reports, app_every: 50 * MS, ..Options::calm(3, true) };
+    let mut world = running_in(options, &[web(&[2, 3]), db(&[2, 3])]);
+    world.add_defect(Defect::Hangs(Start), set(&[3]), DB_ADDRESS, FOREVER);
+    world.keep_off(node(2));
+    world.hang_disk(node(2), 0, world.now() + 3 * S);
+    world.shut_down(node(2));
+    reach(&mut world, "the taint", |world| world.report_of(node(2), 0).unwrap().tainted);
+    let begun = world.now();
+    assert!(!leave_is_called_off(&mut world) && world.now() < begun + 10 * S);
+    arrives(&mut world, 3);
+}
+
 /// S3: a drain is also taken back if its stop fails, as beside a container that has a copy of the mount.
 pub(super) fn s3_drain_whose_stop_fails_is_taken_back() {
     for defect in [Defect::Fails(Stop), Defect::Hangs(Stop)] {
@@ -717,7 +772,7 @@ pub(super) fn truth_drain_ends_beside_a_broken_link() {
     let request = request(Verb::Drain, 2);
     assert!(world.request_service(node(1), request));
     reach(&mut world, "the drain is done", |world| world.answer_to(node(1), request) == Some(Progress::Done));
-    assert_eq!(world.report_of(node(3), 0).unwrap().state, quorate::base::service::State::Running);
+    assert_eq!(world.report_of(node(3), 0).unwrap().state, State::Running);
 }
 
 /// TRUTH: a broken link to a node that may not run a service does not hide that the service is down.
