@@ -125,6 +125,14 @@ pub const SUBJECTS: &[Subject] = &[
         paths: "tests/system/src/vm/setup/guest/ tests/system/src/vm/setup/guest.rs",
         tests: "vm::networks vm::own-card vm::kvm-hosts vm::open-iscsi vm::like-rhel vm::nfs vm::growth",
     },
+    Subject { name: "boots that go wrong", paths: "tests/system/src/vm/setup/guest/boots", tests: "vm::open-iscsi" },
+    Subject { name: "the rpm", paths: "tests/system/src/vm/setup/guest/rpm", tests: "vm::like-rhel" },
+    Subject { name: "growth", paths: "tests/system/src/vm/setup/guest/growth", tests: "vm::growth" },
+    Subject {
+        name: "hypervisors",
+        paths: "tests/system/src/vm/setup/guest/kvm-hosts tests/system/src/vm/setup/guest/unplug",
+        tests: "vm::kvm-hosts",
+    },
     Subject { name: "comments", paths: "src/", tests: "rustdoc" },
     Subject { name: "dependencies", paths: "Cargo.", tests: "sim:: fuzz release local:: containers:: vm::" },
 ];
