@@ -102,6 +102,11 @@ impl Unit {
         self.model.raise(nexus, attention);
     }
 
+    /// Drops the unit attentions of a session that has ended. The model could not reuse its entry otherwise.
+    pub fn end_session(&mut self, nexus: Nexus) {
+        while matches!(self.model.access(nexus, Access::Read), Err(PrError::UnitAttention { .. })) {}
+    }
+
     /// LOGICAL UNIT RESET.
     pub fn reset(&mut self) {
         self.model.reset();

@@ -63,6 +63,8 @@ fn seeds_that_misled_the_simulator_hold() {
         // A snapshot is due while a flush is in flight, whose answer the restored machine would never get.
         11110637, // A machine is restored in the middle of a write to its slot, which hides the restore.
         11120682,
+        // Five nodes with four paths each log in so often that their ended sessions would fill the target's table.
+        15000393,
     ] {
         let report = play_as_drawn(Options::draw(seed));
         assert!(report.violation.is_none(), "{report}");

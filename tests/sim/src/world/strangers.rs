@@ -10,6 +10,8 @@ use crate::unit::{Nexus, Unit};
 
 /// The key of the outside initiator, which belongs to no known cluster.
 const FOREIGN_KEY: PrKey = PrKey(0x0000_0009_1234_0001);
+/// A target remembers this many sessions of an initiator port. Commands of earlier ones are no longer on their way.
+const SESSIONS_KEPT: Nexus = 4;
 /// The six reservation types of SPC-4.
 const TYPES: [u8; 6] = [1, 3, 5, 6, 7, 8];
 
@@ -188,6 +190,11 @@ impl World {
         self.disks[disk].nexuses[node] += if self.options.personality.is_nvme() { 0 } else { SESSION };
         if disk == 0 {
             self.renew_sessions_of_paths(node);
+        }
+        for present in self.nexuses_of(node, disk) {
+            for age in SESSIONS_KEPT..=present / SESSION {
+                self.disks[disk].target.end_session(present - age * SESSION);
+            }
         }
         self.attention(disk, node, Attention::PowerOn);
     }
