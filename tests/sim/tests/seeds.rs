@@ -78,6 +78,13 @@ fn an_abandoned_base_resets_no_node() {
     assert!(report.violation.is_none(), "{report}");
 }
 
+/// A target goes back twice while a coordinator waits to register again: first to a state with its key, then without.
+#[test]
+fn a_restored_key_uses_the_order_up() {
+    let report = play_as_drawn(Options::draw(16100906));
+    assert!(report.violation.is_none(), "{report}");
+}
+
 /// Each of two restores overwrites one copy of the machine's slot, so nothing reveals the second.
 #[test]
 fn two_restores_in_a_row_may_go_unnoticed() {

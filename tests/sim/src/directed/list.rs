@@ -74,6 +74,7 @@ macro_rules! each_directed_scenario {
             f68_first_disk_still_decides_a_race,
             f31_joiner_that_lost_nothing_gets_no_order,
             f31_coordinator_that_lost_nothing_gets_no_order,
+            i5_restored_key_uses_the_order_up,
             i8_coordinator_registers_again_last,
             keys_node_with_the_previous_key_joins,
             keys_member_hears_the_key_that_it_has_staged,

@@ -442,6 +442,30 @@ pub(super) fn f31_coordinator_that_lost_nothing_gets_no_order() {
     check_recovery(world);
 }
 
+/// A coordinator waits to follow its own order. The target restores its key, and a fence could remove that key.
+pub(super) fn i5_restored_key_uses_the_order_up() {
+    let options = Options { target_persists: false, timing: quorate::config::TIMING, ..Options::calm(2, true) };
+    let (mut world, leader, others) = all_in(options);
+    let (with_its_key, mut fenced) = (world.target_state(0), world.clone());
+    fenced.power_off(leader);
+    fenced.run_to(fenced.now() + 30 * S);
+    world.reset_target(0);
+    pause_at(&mut world, leader, proposes);
+    world.cut(&[leader], &others, true);
+    world.hang_qdisk(others[0], world.now() + 4 * S);
+    world.resume(leader);
+    world.run_to(world.now() + 1500 * MS);
+    assert!(is_ordered(&world, leader, 0) && !is_ordered(&world, others[0], 0), "not reached: an unknown order");
+    for (state, count) in [(with_its_key, 2), (fenced.target_state(0), 1)] {
+        world.restore_target(0, state);
+        reach(&mut world, "it reads the keys", |it| {
+            it.status_of(leader).is_none_or(|it| it.disks[0].key_count == count)
+        });
+    }
+    world.heal();
+    check_recovery(world);
+}
+
 /// A member that does not know of the order yet would take the coordinator's new key for a sign of its own fence.
 pub(super) fn i8_coordinator_registers_again_last() {
     let options = Options { target_persists: false, timing: quorate::config::TIMING, ..Options::calm(2, true) };

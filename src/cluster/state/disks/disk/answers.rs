@@ -184,6 +184,10 @@ impl DataDisk {
             self.own.registration = if listed { Registration::Unverified(op) } else { Registration::Absent };
             (self.lost_state, self.own.lost_since_ms) = (false, None);
         }
+        // A restored key uses the order up. A fence takes that key for the ordered REGISTER, so none may follow it.
+        if listed && context.ordered && self.own.registration == Registration::Absent {
+            self.own.registration = Registration::Unverified(op);
+        }
         // No key at all although members had reported theirs: the target has lost them. This must be noted before this
         // node registers, since its key would hide the loss.
         if self.keys.is_empty() && context.members_registered_op.is_some_and(|registered| registered < op) {
