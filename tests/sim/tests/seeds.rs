@@ -65,6 +65,8 @@ fn seeds_that_misled_the_simulator_hold() {
         11120682,
         // Five nodes with four paths each log in so often that their ended sessions would fill the target's table.
         15000393,
+        // A paused node resumes, and finds the order for a stop that was typed on a node which has rebooted since.
+        17110960,
     ] {
         let report = play_as_drawn(Options::draw(seed));
         assert!(report.violation.is_none(), "{report}");

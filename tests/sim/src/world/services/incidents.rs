@@ -231,6 +231,7 @@ impl World {
             self.machines[by.index()].host.typed.push(request);
             self.log(|| format!("{by}: operator requests {request:?}"));
             self.give(by.index(), self.machines[by.index()].boot, Input::ServiceRequest(request));
+            self.note_stop_for_paused_nodes(by, request.service);
         }
         accepted
     }

@@ -13,7 +13,7 @@ use super::safety::{is_listed, rivals};
 use super::specs::resources_of;
 use super::{Call, Resource};
 use crate::queue::{MS, Micros, S};
-use crate::world::machine::Input;
+use crate::world::machine::{Input, Power};
 use crate::world::{World, node_id};
 
 /// The bound of L2: a slow boot, a round of probes, a reset that was already decided, and some timeouts.
@@ -95,6 +95,15 @@ impl World {
             reasons.answered_ms.insert(usize::from(*disk), outcome.is_ok().then_some(machine.stepped_ms));
         }
         self.machines[node].host.reasons = reasons;
+    }
+
+    /// A paused node takes no step while a stop is pending, and may find the order for it when it resumes.
+    pub(super) fn note_stop_for_paused_nodes(&mut self, by: NodeId, service: ServiceId) {
+        if !self.has_pending_stop(by, service) {
+            return;
+        }
+        let paused = self.machines.iter_mut().filter(|machine| matches!(machine.power, Power::Paused { .. }));
+        paused.for_each(|machine| machine.host.reasons.note(service));
     }
 
     /// Has an operator of this node typed a stop that still waits for its view, as beside a silent member? It may wait
