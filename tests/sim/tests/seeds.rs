@@ -67,6 +67,8 @@ fn seeds_that_misled_the_simulator_hold() {
         15000393,
         // A paused node resumes, and finds the order for a stop that was typed on a node which has rebooted since.
         17110960,
+        // A repair brings back the last slot of an earlier boot, which says that its owner has quorum.
+        3405380328,
     ] {
         let report = play_as_drawn(Options::draw(seed));
         assert!(report.violation.is_none(), "{report}");

@@ -1,7 +1,7 @@
 //! I3, I5 and I6: keys on the data disks, the proof before an activation, and the opening of the gate.
 
-use quorate::base::{Incarnation, NodeId, PrKey, View, ViewId};
-use quorate::disk::{NodeFlags, SlotRead};
+use quorate::base::{Incarnation, NodeId, NodeSet, PrKey, View, ViewId};
+use quorate::disk::{NodeFlags, Slot, SlotRead};
 use quorate::scsi::{Held, TYPE_WERO};
 
 use super::{Checker, IncarnationId, Known};
@@ -92,6 +92,10 @@ impl Checker {
 
     /// An incarnation receives the contents of the qdisk.
     pub fn slots_shown(&mut self, now: Micros, who: IncarnationId, slots: &[SlotRead]) {
+        // A repair can bring back a version that the reader had missed, long after its owner has booted again.
+        let is_latest = |slot: &Slot| !self.incarnations.keys().any(|it| it.0 == slot.node && it.1 > slot.incarnation);
+        let latest: NodeSet =
+            slots.iter().filter_map(SlotRead::valid).filter(|it| is_latest(it)).map(|it| it.node).collect();
         let entry = self.incarnations.entry(who).or_default();
         entry.slots_shown.resize(slots.len(), None);
         for (index, read) in slots.iter().enumerate().filter(|(index, _)| *index != who.0.index()) {
@@ -103,7 +107,7 @@ impl Checker {
                     // Neither a stale read nor the return of the newest version is a sign of its owner's life.
                     let changed = before.is_some_and(|before| before < (slot.incarnation, slot.sequence));
                     *before = Some((slot.incarnation, slot.sequence)).max(*before);
-                    if changed && slot.flags.contains(NodeFlags::QUORATE) {
+                    if changed && latest.contains(slot.node) && slot.flags.contains(NodeFlags::QUORATE) {
                         entry.quorate_shown = Some(now);
                     }
                 }
