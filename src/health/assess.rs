@@ -1,10 +1,10 @@
 //! Which states are reasons, and after what time.
 
 use super::facts::Facts;
-use super::kinds::{Reason, Trouble};
+use super::kinds::{Reason, Subjects, Trouble};
 use crate::base::NodeSet;
 use crate::base::directives::Flags;
-use crate::base::limits::HOOKS_MAX;
+use crate::base::limits::{HOOKS_MAX, SERVICES_MAX};
 use crate::base::service::{Failure, Fault, Obstacle, Operation, State};
 use crate::cluster::status::service::{Condition, ServiceStatus};
 use crate::cluster::status::{DiskRole, NodeStatus, Stage, Waiting};
@@ -46,6 +46,24 @@ pub fn assess(facts: &Facts<'_>, emit: &mut dyn FnMut(Reason)) {
     fencing(facts, emit);
     agent(facts, emit);
     notices(facts, emit);
+}
+
+/// The outages that `assess` does not tell at present, even if they exist. A node cannot see a service behind a broken
+/// link, without quorum, or in the middle of a change of the configuration. All locks wait during a change of the view.
+pub(super) fn hidden(facts: &Facts<'_>) -> Subjects {
+    let mut hidden = Subjects::NONE;
+    if !facts.status.quorate || facts.status.stage == Stage::Committed {
+        hidden.insert(Trouble::LocksStalled.after(0));
+        hidden.insert(Trouble::Lockspace.after(0));
+    }
+    let mut hide = |index| hidden.insert(Trouble::ServiceDown.after(0).of_service(index));
+    match &facts.services {
+        None => (0..SERVICES_MAX).for_each(hide),
+        Some(overview) => ServiceStatus::all(facts.status, overview)
+            .filter(|service| service.condition() == Condition::Unknown)
+            .for_each(|service| hide(service.index())),
+    }
+    hidden
 }
 
 fn data_disks(facts: &Facts<'_>, emit: Emit<'_>) {

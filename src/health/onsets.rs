@@ -1,6 +1,6 @@
 //! The only memory of the health: which reasons have outlasted their grace times.
 
-use super::assess::{PLANNED_MS, assess};
+use super::assess::{PLANNED_MS, assess, hidden};
 use super::facts::Facts;
 use super::kinds::{Reason, Severity, Subjects, Trouble};
 
@@ -22,7 +22,8 @@ struct Spell {
 pub struct Onsets {
     spells: [[Spell; u64::BITS as usize]; Trouble::ALL.len()],
     present: Subjects,
-    /// Those that are present for planned work. Ten reboots in a row are no fault, so their times are not added up.
+    /// Those that are present for planned work, or out of sight. Ten reboots in a row are no fault, so their times are
+    /// not added up.
     planned: Subjects,
     lasting: Subjects,
     updated_ms: u64,
@@ -46,10 +47,10 @@ impl Onsets {
 
     /// Takes a look at the facts.
     pub fn update(&mut self, facts: &Facts<'_>, now_ms: u64) {
-        self.take(now_ms, |emit| assess(facts, emit));
+        self.take(now_ms, &hidden(facts), |emit| assess(facts, emit));
     }
 
-    fn take(&mut self, now_ms: u64, reasons: impl FnOnce(&mut dyn FnMut(Reason))) {
+    fn take(&mut self, now_ms: u64, hidden: &Subjects, reasons: impl FnOnce(&mut dyn FnMut(Reason))) {
         let (mut present, mut planned, mut lasting) = (Subjects::NONE, Subjects::NONE, Subjects::NONE);
         let passed_ms = u32::try_from(now_ms - self.updated_ms).unwrap_or(u32::MAX);
         let now_s = (now_ms / 1000) as u32;
@@ -76,6 +77,14 @@ impl Onsets {
                 }
             }
         });
+        // A trouble that is only out of sight has not ended. Its time stands still, or it would get a second grace time.
+        for (trouble, index) in self.present.without(&present).iter() {
+            let one = trouble.after(0).of(index);
+            if hidden.has(one) {
+                present.insert(one);
+                planned.insert(one);
+            }
+        }
         // One that has counted begins anew too, or each relapse would page at once.
         for (trouble, index) in self.planned.without(&present).iter().chain(self.lasting.without(&present).iter()) {
             self.spells[trouble as usize][index].lasted_ms = 0;
@@ -95,7 +104,7 @@ mod tests {
     fn counts_at(grace_ms: u64, on_s: u64, period_s: u64) -> Option<u64> {
         let mut onsets = Onsets::NONE;
         (0..3600).find(|second| {
-            onsets.take(second * 1000, |emit| {
+            onsets.take(second * 1000, &Subjects::NONE, |emit| {
                 if second % period_s < on_s {
                     emit(Trouble::ServiceDown.after(grace_ms));
                 }
@@ -110,5 +119,25 @@ mod tests {
         assert_eq!(counts_at(5_000, 3, 10), Some(21));
         assert_eq!(counts_at(5_000, 3, 100), None);
         assert_eq!(counts_at(PLANNED_MS, 100, 110), None);
+    }
+
+    /// For each look, 100 s after the previous one, the trouble is present (`x`), out of sight (`?`) or gone (`.`).
+    #[test]
+    fn a_fault_keeps_its_time_while_it_is_out_of_sight() {
+        for (looks, counts) in
+            [("xxx??x", "..x..x"), ("x???xx", ".....x"), ("xxx?.xx", "..x...."), ("???xxx", ".....x")]
+        {
+            let mut onsets = Onsets::NONE;
+            let look = |(number, look): (u64, char)| {
+                let hidden = if look == '?' { Subjects::ALL } else { Subjects::NONE };
+                onsets.take(number * 100_000, &hidden, |emit| {
+                    if look == 'x' {
+                        emit(Trouble::ServiceDown.after(200_000));
+                    }
+                });
+                if onsets.lasting() == Subjects::NONE { '.' } else { 'x' }
+            };
+            assert_eq!((0..).zip(looks.chars()).map(look).collect::<String>(), counts, "{looks}");
+        }
     }
 }

@@ -7,11 +7,11 @@ use quorate::base::directives::Verb;
 use quorate::base::service::{Obstacle, OnStuck, State};
 use quorate::base::{Account, Incarnation, NodeFailure, Text};
 use quorate::cluster::requests::{Departure, DepartureReason, Impediment};
-use quorate::cluster::status::Stage;
+use quorate::cluster::status::{Stage, Status};
 use quorate::config::hook::{Kind, Kinds};
 use quorate::config::{Address, Hook};
 use quorate::disk::NodeFlags;
-use quorate::health::Onsets;
+use quorate::health::{Facts, Onsets, Trouble};
 use quorate::ui::health::{Verdict, facts};
 use quorate::ui::render::render;
 use quorate::ui::snapshot::Leaving;
@@ -189,6 +189,32 @@ fn a_reason_counts_until_it_is_gone_and_then_has_its_grace_time_again() {
     assert_eq!(after(joins, 1000), "degraded: my-vm4 is offline");
     assert_eq!(after(|w| w.and(|w| w.status.nodes[3].flags = w.status.nodes[0].flags), 2000), "ok");
     assert_eq!(after(|w| off(w, 3), 700_000), "ok, unless this lasts: my-vm3 is offline");
+}
+
+#[test]
+fn an_outage_that_was_out_of_sight_gets_no_second_grace_time() {
+    let no_quorum: fn(&mut Facts<'_>, &mut Status) = |_, status| status.quorate = false;
+    for (hide, outage) in [
+        (no_quorum, Trouble::ServiceDown),
+        (|facts, _| facts.services = None, Trouble::ServiceDown),
+        (no_quorum, Trouble::Lockspace),
+        (|_, status| status.stage = Stage::Committed, Trouble::Lockspace),
+        (|_, status| status.stage = Stage::Committed, Trouble::LocksStalled),
+    ] {
+        let mut onsets = Onsets::NONE;
+        let counts = [(0, false), (200, false), (201, true), (400, true), (401, false)].map(|(now_s, is_hidden)| {
+            World::new().is(1, State::Stopped).with_snapshot(|snapshot| {
+                let (mut facts, mut status) = (facts(snapshot), snapshot.status.clone());
+                (facts.host.lockspace_waits, facts.host.locks_are_stalled) = (true, true);
+                if is_hidden {
+                    hide(&mut facts, &mut status);
+                }
+                onsets.update(&Facts { status: &status, ..facts }, now_s * 1000);
+            });
+            onsets.lasting().troubles().contains(outage)
+        });
+        assert_eq!(counts, [false, true, false, false, true], "{outage:?}");
+    }
 }
 
 /// The reasons about a member end with its eviction, and the agent records that only after its look at the health.

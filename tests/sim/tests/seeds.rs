@@ -111,6 +111,13 @@ fn a_drain_warns_of_a_service_that_waits_for_its_start() {
     assert!(report.violation.is_none(), "{report}");
 }
 
+/// A broken link hides a service that is down, until the node behind the link leaves.
+#[test]
+fn a_node_counts_only_the_outage_that_it_has_seen() {
+    let report = play_as_drawn(Options::draw_for_accident(3405378664, Accident::Command));
+    assert!(report.violation.is_none(), "{report}");
+}
+
 /// A REGISTER takes 4.5 s of its 5, and a pause that is too short to be noticed takes the rest.
 #[test]
 fn a_register_is_overdue_while_its_answer_is_unread() {

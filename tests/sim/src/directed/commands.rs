@@ -10,7 +10,7 @@ use quorate::cluster::services::spec::ServiceSpec;
 use quorate::cluster::status::Stage;
 use quorate::cluster::status::progress::Progress;
 use quorate::config::TIMING;
-use quorate::health::Trouble;
+use quorate::health::{Onsets, Trouble};
 use quorate::scsi::target::Personality;
 
 use super::*;
@@ -782,6 +782,22 @@ pub(super) fn truth_broken_link_hides_no_service_of_other_nodes() {
     world.power_off(node(2));
     wait(&mut world, 30 * S);
     assert!(world.troubles_after(node(3), 130 * S).contains(Trouble::ServiceDown));
+}
+
+/// TRUTH: a service that has been down for long gets no new grace time because a node could not see it for a while.
+pub(super) fn truth_service_is_still_down_after_a_broken_link() {
+    let mut world = shipped(3, true, &[web(&[2])]);
+    world.add_defect(Defect::Fails(Start), set(&[2]), DAEMON, FOREVER);
+    assert!(world.request_service(node(1), request(Verb::Restart, 0)));
+    let mut onsets = Box::new(Onsets::NONE);
+    let mut is_down = |world: &mut World, length| {
+        world.more_troubles_after(&mut onsets, node(3), length).contains(Trouble::ServiceDown)
+    };
+    assert!(is_down(&mut world, 150 * S));
+    world.cut(&[node(2)], &[node(3)], true);
+    assert!(!is_down(&mut world, 100 * S), "the service may run behind the link");
+    world.cut(&[node(2)], &[node(3)], false);
+    assert!(is_down(&mut world, 3 * S), "the service has got a new grace time");
 }
 
 /// I8: of the coordinator's successors, the one that hears all members leads.

@@ -9,7 +9,7 @@ use quorate::base::{DiskSet, NodeId, NodeSet};
 use quorate::cluster::services::spec::ServiceSpec;
 use quorate::cluster::status::progress::{self, Progress};
 use quorate::cluster::status::service::{Condition, ServiceStatus};
-use quorate::health::{Facts, HostState, Onsets, Severity, Trouble};
+use quorate::health::{Facts, HostState, Onsets, Severity, Trouble, Troubles};
 
 use super::Defect;
 use super::specs::{is_endpoint, is_required, resources_of};
@@ -38,8 +38,18 @@ struct Witness {
     informed: Micros,
     /// Since when it has had quorum too.
     quorate: Micros,
+    /// When it was last judged.
+    judged: Micros,
+    /// By the position of a service: for how long of its present spell the node could not see it.
+    blind: BTreeMap<usize, Micros>,
     /// The memory of its health.
     onsets: Box<Onsets>,
+}
+
+impl Witness {
+    fn new(now: Micros) -> Self {
+        Self { informed: now, quorate: now, judged: now, blind: BTreeMap::new(), onsets: Onsets::NONE.into() }
+    }
 }
 
 /// The memory of the judge.
@@ -55,8 +65,12 @@ pub(super) struct Truth {
 
 impl World {
     /// Lets this time pass, and returns the reasons that have come to count on the node meanwhile.
-    pub fn troubles_after(&mut self, node: NodeId, length: Micros) -> quorate::health::Troubles {
-        let mut onsets = Box::new(Onsets::NONE);
+    pub fn troubles_after(&mut self, node: NodeId, length: Micros) -> Troubles {
+        self.more_troubles_after(&mut Box::new(Onsets::NONE), node, length)
+    }
+
+    /// The same for a health that has this memory.
+    pub fn more_troubles_after(&mut self, onsets: &mut Onsets, node: NodeId, length: Micros) -> Troubles {
         for _ in 0..length / S {
             self.run_to(self.now + S);
             let machine = &self.machines[node.index()];
@@ -93,6 +107,7 @@ impl World {
             let spell = truth.spells.entry(index).or_insert(now);
             if spell.servers != now.servers {
                 *spell = now;
+                truth.agents.values_mut().for_each(|witness| _ = witness.blind.remove(&index));
             }
         }
         for node in 0..self.machines.len() {
@@ -108,10 +123,9 @@ impl World {
             return None;
         }
         let (core, status) = (machine.node.as_ref()?, self.status(node)?);
-        let Witness { informed, quorate, onsets } = truth
-            .agents
-            .entry((node, machine.boot))
-            .or_insert_with(|| Witness { informed: self.now, quorate: self.now, onsets: Onsets::NONE.into() });
+        let Witness { informed, quorate, judged, blind, onsets } =
+            truth.agents.entry((node, machine.boot)).or_insert_with(|| Witness::new(self.now));
+        let passed = self.now - std::mem::replace(judged, self.now);
         // Without quorum a node is critical anyway, and knows only of itself. So no grace time of a service runs.
         if !status.quorate {
             *quorate = self.now;
@@ -135,9 +149,16 @@ impl World {
             if !serves && known_for > KNOWN_WITHIN && service.condition() == Condition::Running {
                 return Some(format!("shows service {index} as running, {} s after its end", known_for / S));
             }
-            // Behind a broken link, a node only knows that it does not know. The other nodes are critical.
-            let least = if service.condition() == Condition::Unknown { Severity::Degraded } else { Severity::Critical };
-            let is_overdue = known_for.min(self.now - *quorate) > KNOWN_WITHIN + GRACE;
+            let blind = blind.entry(index).or_default();
+            // Behind a broken link, a node only knows that it does not know. The other nodes are critical. Afterwards
+            // the node cannot tell whether the service has run meanwhile, so only the time that it has seen counts.
+            let (least, seen_for) = if service.condition() == Condition::Unknown {
+                *blind += passed;
+                (Severity::Degraded, known_for)
+            } else {
+                (Severity::Critical, known_for.saturating_sub(*blind))
+            };
+            let is_overdue = seen_for.min(self.now - *quorate) > KNOWN_WITHIN + GRACE;
             if !serves && is_overdue && severity < least {
                 return Some(format!(
                     "is {}, and service {index} has been down for {} s",
