@@ -118,6 +118,13 @@ fn a_node_counts_only_the_outage_that_it_has_seen() {
     assert!(report.violation.is_none(), "{report}");
 }
 
+/// The run ends while a view records the next failed start of a service that crashes everywhere.
+#[test]
+fn a_change_of_the_view_is_no_harm() {
+    let report = play_as_drawn(Options::draw_for_accident(19510113, Accident::Command));
+    assert!(report.violation.is_none(), "{report}");
+}
+
 /// A REGISTER takes 4.5 s of its 5, and a pause that is too short to be noticed takes the rest.
 #[test]
 fn a_register_is_overdue_while_its_answer_is_unread() {

@@ -191,7 +191,17 @@ impl World {
         if let Some((index, _)) = services.find(|(index, spec)| !preview.down.contains(*index) && is_lost(spec)) {
             return Some(format!("service {index} is down"));
         }
-        (control.has_a_working_member() && !self.has_a_working_member()).then(|| "all members are blocked".into())
+        (control.has_a_working_member() && self.stays_blocked()).then(|| "all members are blocked".into())
+    }
+
+    /// The run may end in an ordinary change of the view, such as the record of a failed start.
+    fn stays_blocked(&self) -> bool {
+        if self.has_a_working_member() {
+            return false;
+        }
+        let mut later = self.clone();
+        later.run_to(self.now + S);
+        !later.has_a_working_member()
     }
 
     fn has_settled_its_split(&self) -> bool {
