@@ -125,6 +125,13 @@ fn a_change_of_the_view_is_no_harm() {
     assert!(report.violation.is_none(), "{report}");
 }
 
+/// A service happens to do without the dead disk that it may use. Its owner is kept for its vote until a node boots.
+#[test]
+fn a_boot_allows_the_reset_of_an_owner_without_its_disk() {
+    let report = play_as_drawn(Options::draw_for_accident(3171049362, Accident::Command));
+    assert!(report.violation.is_none(), "{report}");
+}
+
 /// A REGISTER takes 4.5 s of its 5, and a pause that is too short to be noticed takes the rest.
 #[test]
 fn a_register_is_overdue_while_its_answer_is_unread() {

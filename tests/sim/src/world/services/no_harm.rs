@@ -153,9 +153,9 @@ impl World {
         }
         // Likewise, a member without its disk may have been kept for its vote, or because its service had no heir.
         if matches!(command, Command::Boot(_)) && fault == Lasting::DiskDead {
-            let is_back = |spec| control.servers_of(spec).is_empty() && !self.servers_of(spec).is_empty();
+            let is_back = |index| !control.serves_with_its_disks(index) && self.serves_with_its_disks(index);
             let is_unblocked = control.has_a_blocking_member() && !self.has_a_blocking_member();
-            preview.names_a_fence = is_unblocked || self.settings.services.iter().any(is_back);
+            preview.names_a_fence = is_unblocked || (0..self.settings.services.len()).any(is_back);
         }
         if let Some(harm) = self.harm_beside(&control, preview).or(paged) {
             self.checker.fail("HARM", self.now, format!("{harm}, after {command:?} beside {fault:?}"));
@@ -207,6 +207,14 @@ impl World {
     fn has_settled_its_split(&self) -> bool {
         let mut all = self.settings.nodes.iter().filter_map(|node| self.status_of(node));
         all.any(|status| status.quorate && status.silent().is_empty())
+    }
+
+    /// An agent cannot know that a service does without one of the disks that it may use.
+    fn serves_with_its_disks(&self, index: usize) -> bool {
+        let spec = &self.settings.services[index];
+        let has_disk = |node: NodeId, disk: usize| !self.disks[disk].paths[node.index()].unplugged;
+        let disks = || (0..self.disks.len()).filter(|disk| spec.disks.contains(*disk));
+        self.servers_of(spec).iter().any(|node| disks().all(|disk| has_disk(node, disk)))
     }
 
     fn has_a_blocking_member(&self) -> bool {
