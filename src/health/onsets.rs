@@ -77,7 +77,7 @@ impl Onsets {
                 }
             }
         });
-        // A trouble that is only out of sight has not ended. Its time stands still, or it would get a second grace time.
+        // A trouble that is only out of sight has not ended. Its time stands still, so it gets no second grace time.
         for (trouble, index) in self.present.without(&present).iter() {
             let one = trouble.after(0).of(index);
             if hidden.has(one) {
