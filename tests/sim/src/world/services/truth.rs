@@ -69,7 +69,7 @@ impl World {
         self.more_troubles_after(&mut Box::new(Onsets::NONE), node, length)
     }
 
-    /// The same for a health that has this memory.
+    /// Like `troubles_after`, but continues the grace times that `onsets` has counted so far.
     pub fn more_troubles_after(&mut self, onsets: &mut Onsets, node: NodeId, length: Micros) -> Troubles {
         for _ in 0..length / S {
             self.run_to(self.now + S);
