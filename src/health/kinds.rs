@@ -151,7 +151,17 @@ impl Reason {
     pub fn counts(self, lasting: &Subjects) -> bool {
         // A node without quorum never reports "ok". The grace time of this reason only delays the hooks.
         let counts_at_once = self.grace_ms == 0 || self.trouble == Trouble::NoQuorum;
-        self.trouble.severity() != Severity::Notice && (counts_at_once || lasting.has(self))
+        self.trouble.severity() != Severity::Notice && (counts_at_once || self.has_lasted(lasting))
+    }
+
+    /// Has it outlasted its grace time, or does it continue an outage of the locks that has?
+    pub(super) fn has_lasted(self, lasting: &Subjects) -> bool {
+        // To a program that waits for a lock, these are one outage whose cause changes.
+        const LOCK_OUTAGES: [Trouble; 3] = [Trouble::ViewNotActive, Trouble::Lockspace, Trouble::LocksStalled];
+        if LOCK_OUTAGES.contains(&self.trouble) {
+            return LOCK_OUTAGES.iter().any(|outage| lasting.has(outage.after(0)));
+        }
+        lasting.has(self)
     }
 
     /// False for a reason about an empty set of nodes.

@@ -72,7 +72,7 @@ impl Onsets {
                 if reason.grace_ms >= PLANNED_MS {
                     planned.insert(one);
                 }
-                if self.lasting.has(one) || u64::from(spell.lasted_ms) >= reason.grace_ms {
+                if one.has_lasted(&self.lasting) || u64::from(spell.lasted_ms) >= reason.grace_ms {
                     lasting.insert(one);
                 }
             }

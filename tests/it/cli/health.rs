@@ -11,7 +11,7 @@ use quorate::cluster::status::{Stage, Status};
 use quorate::config::hook::{Kind, Kinds};
 use quorate::config::{Address, Hook};
 use quorate::disk::NodeFlags;
-use quorate::health::{Facts, Onsets, Trouble};
+use quorate::health::{Facts, Onsets, Trouble, assess};
 use quorate::ui::health::{Verdict, facts};
 use quorate::ui::render::render;
 use quorate::ui::snapshot::Leaving;
@@ -214,6 +214,32 @@ fn an_outage_that_was_out_of_sight_gets_no_second_grace_time() {
             onsets.lasting().troubles().contains(outage)
         });
         assert_eq!(counts, [false, true, false, false, true], "{outage:?}");
+    }
+}
+
+/// A clean leave of another node must not make a hung file system look healthy. Both the health before its next look at
+/// the facts and that after it are judged.
+#[test]
+fn an_outage_of_the_locks_counts_on_during_a_change_of_the_view() {
+    for (waits, are_stalled) in [(true, false), (false, true)] {
+        let mut onsets = Onsets::NONE;
+        let (active, committed) = (World::new().status.stage, Stage::Committed);
+        let counts =
+            [(0, active), (200, active), (201, committed), (202, committed), (203, active)].map(|(now_s, stage)| {
+                World::new().with_snapshot(|snapshot| {
+                    let status = Status { stage, ..snapshot.status.clone() };
+                    let mut facts = Facts { status: &status, ..facts(snapshot) };
+                    (facts.host.lockspace_waits, facts.host.locks_are_stalled) = (waits, are_stalled);
+                    let before = onsets.lasting();
+                    onsets.update(&facts, now_s * 1000);
+                    [before, onsets.lasting()].map(|lasting| {
+                        let mut counts = false;
+                        assess(&facts, &mut |reason| counts |= reason.counts(&lasting));
+                        counts
+                    })
+                })
+            });
+        assert_eq!(counts, [[false, false], [false, true], [true, true], [true, true], [true, true]]);
     }
 }
 
