@@ -6,7 +6,8 @@ use std::path::Path;
 use super::Tier;
 use crate::git;
 
-/// A part of the product. Both lists have beginnings of names, with blanks between them.
+/// A part of the product. Both lists have beginnings of names, with blanks between them. `vm::storage::`
+/// names one scenario, while `vm::storage` also names `vm::storage-five`.
 pub struct Subject {
     pub name: &'static str,
     paths: &'static str,
@@ -102,6 +103,7 @@ pub const SUBJECTS: &[Subject] = &[
     },
     Subject { name: "fstab trials", paths: "tests/system/src/vm/formed/fstab/", tests: "vm::fstab" },
     Subject { name: "storage trials", paths: "tests/system/src/vm/formed/storage", tests: "vm::storage" },
+    Subject { name: "a full queue", paths: "tests/system/src/vm/formed/storage/saturated", tests: "vm::storage::" },
     Subject { name: "thin pool trials", paths: "tests/system/src/vm/formed/thin-pool/", tests: "vm::thin-pool" },
     Subject { name: "lock trials", paths: "tests/system/src/vm/locks/", tests: "vm::locks" },
     Subject { name: "boots of Debian", paths: "tests/system/src/vm/debian", tests: "vm::debian" },
@@ -143,7 +145,7 @@ fn has(beginnings: &str, name: &str) -> bool {
 
 impl Subject {
     pub fn has_test(&self, test: &str) -> bool {
-        has(self.tests, test)
+        has(self.tests, &format!("{test}::"))
     }
 
     /// A file of a scenario belongs only to the subjects that name it most closely.
@@ -157,7 +159,8 @@ impl Subject {
 
     /// The entries of its list that begin none of these names.
     pub fn unknown_tests(&self, all: &[String]) -> Vec<&str> {
-        self.tests.split_whitespace().filter(|entry| !all.iter().any(|name| name.starts_with(entry))).collect()
+        let is_known = |entry: &str| all.iter().any(|name| format!("{name}::").starts_with(entry));
+        self.tests.split_whitespace().filter(|entry| !is_known(entry)).collect()
     }
 }
 
