@@ -40,7 +40,8 @@ pub const HELP: &str = "  ask N COMMAND...     run a command on a node's console
                        by the target), good (restored), unplug and plug (by the
                        hypervisor); `qdisk slow 3 2000` delays each command by
                        2000 ms. Two disks on one LUN share one path. Also blocked
-                       (only pings pass), and `data write-errors N [SECTOR]`
+                       (only pings pass), `data write-errors N [SECTOR]`, and
+                       `data throttled N MS` (one command in each period)
   target FAULT         of LIO: off, on, stall (its disk stands still),
                        hold-writes, good (ends those two)
   reset N              press a node's reset button
@@ -230,13 +231,15 @@ fn disturb(lab: &Lab, which: Which, verb: &str, args: &[&str]) -> Result<()> {
         ("write-errors", [sector]) => Path::WriteErrors(Some(sector.parse().context("expected a sector")?)),
         ("errors", []) => Path::Errors,
         ("gone", []) => Path::Gone,
-        ("slow", [by]) => {
-            let by = by.parse().with_context(|| format!("`{by}` is not a number of milliseconds"))?;
-            Path::Slow(Duration::from_millis(by))
-        }
+        ("slow", [by]) => Path::Slow(milliseconds(by)?),
+        ("throttled", [period]) => Path::Throttled(milliseconds(period)?),
         _ => bail!("expected one of: hang N, cut N, errors N, gone N, slow N MS, good N, unplug N, plug N"),
     };
     lab.set_path(&nodes, which, path)
+}
+
+fn milliseconds(word: &str) -> Result<Duration> {
+    word.parse().map(Duration::from_millis).with_context(|| format!("`{word}` is not a number of milliseconds"))
 }
 
 fn disturb_target(lab: &Lab, verb: &str) -> Result<()> {

@@ -45,6 +45,8 @@ pub enum Path {
     Good,
     /// Delays every command by this time.
     Slow(Duration),
+    /// Passes one command in each such period, so the other commands queue up.
+    Throttled(Duration),
     /// Holds everything in both directions; it is delivered when the path is good again.
     Hang,
     /// Holds the answers to commands and to task management, while pings and logins pass. This fakes a target whose
@@ -67,6 +69,7 @@ impl fmt::Display for Path {
         match self {
             Self::Good => out.write_str("good"),
             Self::Slow(by) => write!(out, "delayed by {} ms", by.as_millis()),
+            Self::Throttled(period) => write!(out, "limited to one command in {} ms", period.as_millis()),
             Self::Hang => out.write_str("hanging"),
             Self::Blocked => out.write_str("blocked"),
             Self::WriteErrors(_) => out.write_str("failing writes"),
@@ -335,6 +338,7 @@ impl Shared {
     /// Waits while the path holds a PDU back, then returns the state of the path. `command`: when the PDU has arrived,
     /// if it is a command.
     fn passed(&self, command: Option<Instant>) -> io::Result<Path> {
+        let first_in_queue = Instant::now();
         let mut state = self.state();
         loop {
             if state.closed {
@@ -343,6 +347,7 @@ impl Shared {
             let wait = match state.path {
                 Path::Hang => None,
                 Path::Slow(by) if let Some(arrived) = command => Some(by.saturating_sub(arrived.elapsed())),
+                Path::Throttled(period) if command.is_some() => Some(period.saturating_sub(first_in_queue.elapsed())),
                 _ => Some(Duration::ZERO),
             };
             state = match wait {
@@ -399,7 +404,7 @@ fn spoil(pdu: &mut [u8], path: Path) {
         }
         // SPC-4: INQUIRY, and PERSISTENT RESERVE IN and OUT.
         Path::Misdirected if matches!(pdu[CDB_AT], 0x12 | 0x5e | 0x5f) => pdu[LUN_AT + 1] = 1,
-        Path::Good | Path::Slow(_) | Path::Hang | Path::Blocked | Path::Cut => {}
+        Path::Good | Path::Slow(_) | Path::Throttled(_) | Path::Hang | Path::Blocked | Path::Cut => {}
         Path::WriteErrors(_) | Path::Misdirected => {}
     }
 }
