@@ -17,6 +17,10 @@ use quorate::config::service::{Kind, Required};
 
 use super::rig::{Background, Rig, exists, isolated, read, script, sh, text};
 
+/// Attaches a file to a free loop device. Without the lock two tests may pick one device, and the loser then has it
+/// open for writing, like a second writer.
+const ATTACH: &str = "flock /dev/loop-control losetup --find --show";
+
 /// A loop device on this file. It is kept open, as the agent keeps its disks.
 pub struct Disk {
     pub path: String,
@@ -25,7 +29,7 @@ pub struct Disk {
 
 impl Disk {
     pub fn new(file: &str) -> Disk {
-        let path = sh(&format!("truncate -s '>16M' {file}; losetup --find --show {file}"));
+        let path = sh(&format!("truncate -s '>16M' {file}; {ATTACH} {file}"));
         Disk { _open: File::open(&path).unwrap(), path }
     }
 }
@@ -279,7 +283,7 @@ fn a_probe_warns_of_what_else_would_fail_a_mount() {
         sh("rm /run/www");
         rig.expect(Probe, Done);
 
-        let read_only = sh("losetup --find --show --read-only /run/image");
+        let read_only = sh(&format!("{ATTACH} --read-only /run/image"));
         let protected = Disk { _open: File::open(&read_only).unwrap(), path: read_only };
         mount_of(&protected, "").expect(Probe, Warning(Errno(libc::EROFS as u8)));
 
@@ -745,7 +749,7 @@ fn setup_finds_the_users_of_a_disk() {
             let _user = Background::sleep(user);
             assert!(uses().ends_with(want), "{}", uses());
         }
-        let path = sh(&format!("losetup --find --show {}", disk.path));
+        let path = sh(&format!("{ATTACH} {}", disk.path));
         let _above = Disk { _open: File::open(&path).unwrap(), path };
         assert!(uses().ends_with("below a loop device"), "{}", uses());
     });
