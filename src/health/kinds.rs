@@ -108,6 +108,10 @@ troubles! {
 const _: () = assert!(Trouble::ALL.len() <= u64::BITS as usize, "`Troubles` has a bit for each kind");
 
 impl Trouble {
+    /// The kinds whose subjects are the positions of services.
+    pub(super) const OF_SERVICES: [Trouble; 5] =
+        [Trouble::ServiceDown, Trouble::ServiceFault, Trouble::NotApart, Trouble::FileSystemErrors, Trouble::Frozen];
+
     /// A reason of this kind that counts after this time, and is about no particular thing.
     pub const fn after(self, grace_ms: u64) -> Reason {
         Reason { trouble: self, grace_ms, subjects: 1, service: None }
@@ -154,12 +158,16 @@ impl Reason {
         self.trouble.severity() != Severity::Notice && (counts_at_once || self.has_lasted(lasting))
     }
 
-    /// Has it outlasted its grace time, or does it continue an outage of the locks that has?
+    /// Has it outlasted its grace time, or does it continue an outage that has?
     pub(super) fn has_lasted(self, lasting: &Subjects) -> bool {
         // To a program that waits for a lock, these are one outage whose cause changes.
         const LOCK_OUTAGES: [Trouble; 3] = [Trouble::ViewNotActive, Trouble::Lockspace, Trouble::LocksStalled];
         if LOCK_OUTAGES.contains(&self.trouble) {
             return LOCK_OUTAGES.iter().any(|outage| lasting.has(outage.after(0)));
+        }
+        // A file system is known only by its position, which an edit of /etc/fstab can change at any time.
+        if self.trouble == Trouble::Mount {
+            return lasting.troubles().contains(Trouble::Mount);
         }
         lasting.has(self)
     }
@@ -208,6 +216,17 @@ impl Subjects {
     /// Those that are not among the others.
     pub fn without(&self, others: &Subjects) -> Subjects {
         Subjects(core::array::from_fn(|kind| self.0[kind] & !others.0[kind]))
+    }
+
+    /// Gives the subjects of one kind new indexes. `former` has the old index for each new one.
+    pub(super) fn rearrange(&mut self, trouble: Trouble, former: &[Option<usize>]) {
+        let old = *self;
+        self.0[trouble as usize] = 0;
+        for (index, former) in former.iter().enumerate() {
+            if former.is_some_and(|former| old.has(trouble.after(0).of(former))) {
+                self.insert(trouble.after(0).of(index));
+            }
+        }
     }
 
     /// Each kind with each of its subjects.

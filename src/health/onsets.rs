@@ -3,6 +3,9 @@
 use super::assess::{PLANNED_MS, assess, hidden};
 use super::facts::Facts;
 use super::kinds::{Reason, Severity, Subjects, Trouble};
+use crate::base::limits::SERVICES_MAX;
+use crate::base::service::ServiceId;
+use crate::cluster::services::spec::ServiceSpec;
 
 /// A fault that returns within this time keeps the time that it has lasted. So one that keeps ending within its grace
 /// time, such as a crash loop, comes to count too.
@@ -17,6 +20,10 @@ struct Spell {
     seen_s: u32,
 }
 
+impl Spell {
+    const NONE: Spell = Spell { lasted_ms: 0, seen_s: 0 };
+}
+
 /// Knows for how long each subject has had each kind of trouble.
 #[derive(Debug, Clone)]
 pub struct Onsets {
@@ -26,16 +33,19 @@ pub struct Onsets {
     /// not added up.
     planned: Subjects,
     lasting: Subjects,
+    /// The services to which the positions among the subjects refer.
+    services: [ServiceId; SERVICES_MAX],
     updated_ms: u64,
 }
 
 impl Onsets {
     /// Before the first look.
     pub const NONE: Onsets = Onsets {
-        spells: [[Spell { lasted_ms: 0, seen_s: 0 }; _]; _],
+        spells: [[Spell::NONE; _]; _],
         present: Subjects::NONE,
         planned: Subjects::NONE,
         lasting: Subjects::NONE,
+        services: [ServiceId::NONE; _],
         updated_ms: 0,
     };
 
@@ -47,7 +57,30 @@ impl Onsets {
 
     /// Takes a look at the facts.
     pub fn update(&mut self, facts: &Facts<'_>, now_ms: u64) {
+        if let Some(overview) = &facts.services {
+            self.follow(overview.specs);
+        }
         self.take(now_ms, &hidden(facts), |emit| assess(facts, emit));
+    }
+
+    /// Lets each service keep its times when a new configuration gives it another position, as the removal of an
+    /// earlier service does. Call this before `lasting` if the configuration may have changed since the last `update`.
+    pub fn follow(&mut self, specs: &[ServiceSpec]) {
+        let services = core::array::from_fn(|index| specs.get(index).map_or(ServiceId::NONE, |spec| spec.id));
+        if services == self.services {
+            return;
+        }
+        let former = services.map(|id| self.services.iter().position(|it| *it == id));
+        self.services = services;
+        for trouble in Trouble::OF_SERVICES {
+            let spells = self.spells[trouble as usize];
+            for (spell, former) in self.spells[trouble as usize].iter_mut().zip(former) {
+                *spell = former.map_or(Spell::NONE, |index| spells[index]);
+            }
+            for subjects in [&mut self.present, &mut self.planned, &mut self.lasting] {
+                subjects.rearrange(trouble, &former);
+            }
+        }
     }
 
     fn take(&mut self, now_ms: u64, hidden: &Subjects, reasons: impl FnOnce(&mut dyn FnMut(Reason))) {

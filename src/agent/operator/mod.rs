@@ -145,6 +145,9 @@ impl Operator {
 
     /// Answers consoles and clients.
     pub fn serve(&mut self, source: &Source<'_>, configs: &mut Configs, host: &mut Host) -> Orders {
+        // A new configuration may have become active since the last look.
+        self.onsets.follow(&source.node.settings().services);
+        self.notes.lasting = self.onsets.lasting();
         let mut desk = Desk { source, configs, host, notes: &mut self.notes, orders: Orders::default() };
         self.consoles.serve(source.now_ms, &mut |console, query| {
             desk.answer(Some(&query), &mut |snapshot| console.answer(&query, snapshot));

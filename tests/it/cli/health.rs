@@ -276,6 +276,20 @@ fn each_subject_has_a_grace_time_of_its_own() {
 }
 
 #[test]
+fn a_missing_mount_counts_on_when_it_moves_to_another_line() {
+    let mut onsets = Onsets::NONE;
+    let counts = [(0, 0b10), (200, 0b10), (201, 0b01), (202, 0), (203, 0b01)].map(|(now_s, missing_mounts)| {
+        World::new().with_snapshot(|snapshot| {
+            let mut facts = facts(snapshot);
+            facts.host.missing_mounts = missing_mounts;
+            onsets.update(&facts, now_s * 1000);
+        });
+        onsets.lasting().troubles().contains(Trouble::Mount)
+    });
+    assert_eq!(counts, [false, true, true, false, false]);
+}
+
+#[test]
 fn the_line_begins_with_the_gravest_reasons_and_counts_the_rest() {
     let (mut world, mut onsets) = (World::new(), Onsets::NONE);
     lacks(off(&mut world, 4), NodeFlags::DATA_OK | NodeFlags::QDISK_OK)

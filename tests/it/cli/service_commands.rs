@@ -189,6 +189,32 @@ fn a_change_that_removes_a_stopped_service_is_not_taken_back() {
     operator.types(&line, 1, "not all services run as configured").types("config status", 0, "Configuration 2 ");
 }
 
+#[test]
+fn an_outage_stays_critical_when_an_earlier_service_is_removed() {
+    let mut operator = Operator::new("renumbered");
+    let next = Cluster { version: 2, ..operator.0.cluster.clone() };
+    let web = std::mem::take(&mut operator.0.cluster.services).iter().next().unwrap();
+    let port = Resource { kind: Kind::Port(61_237), ..web.resources.iter().next().unwrap() };
+    let old = Service { name: "old".try_into().unwrap(), resources: Resources::of(&[port]).unwrap(), ..web.clone() };
+    assert!(operator.0.cluster.services.push(&old) && operator.0.cluster.services.push(&web));
+    operator.0.write_config("config", &operator.0.cluster);
+    (1..=3).for_each(|node| operator.sets(&format!("my-vm{node}.no-start"), true));
+    let _agents = operator.0.start_all();
+    operator.types("service stop old -y", 0, "is stopped");
+    let check = || operator.0.quorate(2, &["check"]);
+    wait_until("the outage counts", || check().1.starts_with("QUORATE CRITICAL - service web"));
+
+    let next = operator.0.write_config("next", &next);
+    std::thread::scope(|scope| {
+        let apply = scope.spawn(|| operator.0.quorate(1, &["config", "apply", "--yes", &next]));
+        while !apply.is_finished() {
+            let (code, line, _) = check();
+            assert_eq!(code, Some(2), "{line}");
+        }
+    });
+    operator.types("config status", 0, "Configuration 2 ").types("check", 2, "CRITICAL - service web");
+}
+
 /// The command could not see whether a service is stuck on the member that it does not hear.
 #[test]
 fn a_change_of_services_is_refused_behind_a_broken_link() {

@@ -800,6 +800,32 @@ pub(super) fn truth_service_is_still_down_after_a_broken_link() {
     assert!(is_down(&mut world, 3 * S), "the service has got a new grace time");
 }
 
+/// TRUTH: no routine command makes a node say "ok" while a service is down, not even one that renumbers the services.
+pub(super) fn truth_no_command_hides_a_service_that_is_down() {
+    type Command = fn(&mut World);
+    let commands: [(&str, Command); 7] = [
+        ("drain", |world| assert!(world.request_service(node(1), request(Verb::Drain, 3)))),
+        ("start", |world| assert!(world.request_service(node(1), request(Verb::Start, 0)))),
+        ("reboot of the coordinator", |world| world.leave_to_restart(node(1))),
+        ("reboot of the owner", |world| world.leave_to_restart(node(2))),
+        ("new timeout", |world| reconfigure(world, |it| it.services[0].resources[0].stop_ms += 1)),
+        ("new order", |world| reconfigure(world, |it| it.services.swap(0, 1))),
+        ("removal", |world| reconfigure(world, |it| _ = it.services.remove(0))),
+    ];
+    let mut world = shipped(3, true, &[db(&[3, 1]), web(&[2])]);
+    world.add_defect(Defect::NoLink, set(&[2]), ADDRESS, FOREVER);
+    world.delay_frames(100 * MS);
+    let mut onsets = Box::new(Onsets::NONE);
+    let troubles = world.more_troubles_after(&mut onsets, node(3), 200 * S);
+    assert_eq!(troubles.to_string(), "critical (service-down)", "another reason would hide the fault");
+    for (name, command) in commands {
+        let (mut world, mut onsets) = (world.clone(), onsets.clone());
+        command(&mut world);
+        assert_eq!(world.time_of_ok(&mut onsets, node(3), 60 * S), 0, "{name}");
+        assert!(onsets.lasting().troubles().contains(Trouble::ServiceDown), "{name}");
+    }
+}
+
 /// I8: of the coordinator's successors, the one that hears all members leads.
 pub(super) fn i8_node_that_hears_all_members_leads() {
     let mut world = shipped(4, true, &[web(&[2, 3])]);

@@ -9,7 +9,7 @@ use quorate::base::{DiskSet, NodeId, NodeSet};
 use quorate::cluster::services::spec::ServiceSpec;
 use quorate::cluster::status::progress::{self, Progress};
 use quorate::cluster::status::service::{Condition, ServiceStatus};
-use quorate::health::{Facts, HostState, Onsets, Severity, Trouble, Troubles};
+use quorate::health::{Facts, HostState, Onsets, Severity, Trouble, Troubles, assess};
 
 use super::Defect;
 use super::specs::{is_endpoint, is_required, resources_of};
@@ -73,14 +73,35 @@ impl World {
     pub fn more_troubles_after(&mut self, onsets: &mut Onsets, node: NodeId, length: Micros) -> Troubles {
         for _ in 0..length / S {
             self.run_to(self.now + S);
-            let machine = &self.machines[node.index()];
-            let (core, status) = (machine.node.as_ref().unwrap(), self.status_of(node).unwrap());
-            let host = HostState { configured_disks: DiskSet::ALL, ..HostState::default() };
-            let services = core.service_overview();
-            let facts = Facts { status: &status, services, timing: self.settings.timing, host };
-            onsets.update(&facts, machine.clock.ms(self.now));
+            self.with_facts(node, |facts| onsets.update(facts, self.machines[node.index()].clock.ms(self.now)));
         }
         onsets.lasting().troubles()
+    }
+
+    /// Lets this time pass, and returns for how much of it `status` on the node would have said `ok`. As in the agent,
+    /// `onsets` is renewed once a second, and `status` is asked in between.
+    pub fn time_of_ok(&mut self, onsets: &mut Onsets, node: NodeId, length: Micros) -> Micros {
+        const STEP: Micros = S / 100;
+        let mut ok = 0;
+        for step in 1..=length / STEP {
+            self.run_to(self.now + STEP);
+            self.with_facts(node, |facts| {
+                if step * STEP % S == 0 {
+                    onsets.update(facts, self.machines[node.index()].clock.ms(self.now));
+                }
+                onsets.follow(facts.services.map_or(&[], |overview| overview.specs));
+                let mut is_ok = true;
+                assess(facts, &mut |reason| is_ok &= !reason.counts(&onsets.lasting()));
+                ok += if is_ok { STEP } else { 0 };
+            });
+        }
+        ok
+    }
+
+    fn with_facts(&self, node: NodeId, look: impl FnOnce(&Facts<'_>)) {
+        let (core, status) = (self.machines[node.index()].node.as_ref().unwrap(), self.status_of(node).unwrap());
+        let host = HostState { configured_disks: DiskSet::ALL, ..HostState::default() };
+        look(&Facts { status: &status, services: core.service_overview(), timing: self.settings.timing, host });
     }
 
     /// The machines on which a client can use the service.
