@@ -55,6 +55,8 @@ pub(crate) struct Operator {
     socket_check_ms: u64,
     pub hooks: Hooks,
     onsets: Box<Onsets>,
+    /// The kinds of reasons that counted at the last look.
+    troubles: Troubles,
     notes: Notes,
     /// Number of the first entry in the event log that has not been reported yet.
     events_reported: u64,
@@ -83,6 +85,7 @@ impl Operator {
             notes: Notes { installed: None, lasting: Subjects::NONE, hooks: hooks.info(), request_pending: false },
             hooks,
             onsets: Box::new(Onsets::NONE),
+            troubles: Troubles::NONE,
             events_reported: 0,
             gate_line_ms: now_ms + GATE_LINE_MS,
         }
@@ -107,8 +110,9 @@ impl Operator {
             if !matches!(source.leaving, Leaving::Asking { .. } | Leaving::Gone) {
                 let agent = &AgentInfo { lasting, ..*snapshot.agent };
                 self.hooks.on_health(&Snapshot { agent, ..*snapshot }, host == Host::Up);
-                news = (lasting.troubles() != snapshot.agent.lasting.troubles()).then_some(lasting.troubles());
+                news = (lasting.troubles() != self.troubles).then_some(lasting.troubles());
             }
+            self.troubles = lasting.troubles();
             if source.now_ms >= self.gate_line_ms {
                 self.gate_line_ms = source.now_ms + GATE_LINE_MS;
                 gate_line(snapshot).into_iter().for_each(|line| log::info!("{line}"));

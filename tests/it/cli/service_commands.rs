@@ -213,6 +213,14 @@ fn an_outage_stays_critical_when_an_earlier_service_is_removed() {
         }
     });
     operator.types("config status", 0, "Configuration 2 ").types("check", 2, "CRITICAL - service web");
+
+    let last = Cluster { version: 3, services: Services::NONE, ..operator.0.cluster.clone() };
+    operator.types(&format!("config apply --yes {}", operator.0.write_config("last", &last)), 0, "");
+    wait_for("the end of the outage is logged", || {
+        let events = operator.0.quorate(2, &["events"]).1;
+        let newest = events.lines().rfind(|line| line.contains("Health is"));
+        if newest.is_some_and(|line| line.contains("Health is ok")) { Ok(()) } else { Err(events) }
+    });
 }
 
 /// The command could not see whether a service is stuck on the member that it does not hear.
