@@ -201,9 +201,16 @@ impl<'a> ServiceStatus<'a> {
         self.current().map_or(NodeSet::EMPTY, |overview| overview.writers(self.index))
     }
 
-    /// Does it need another node, as during a fence, and would none be left if this member gave up its services?
+    /// Its owner, if it has failed there recently. That node tries again, but may yet give the service up.
+    pub fn failing_owner(&self) -> NodeSet {
+        self.holders().intersection(self.failed_on())
+    }
+
+    /// May it need another node, as during a fence, and would none be left if this member gave up its services?
     pub fn loses_last_place_with(&self, node: NodeId) -> bool {
-        self.current().is_some_and(|overview| overview.loses_last_place(self.index, node, self.status.blocking()))
+        // The service can no more count on a failing owner than on one that is about to be evicted.
+        let unreliable = self.status.blocking().union(self.failing_owner());
+        self.current().is_some_and(|overview| overview.loses_last_place(self.index, node, unreliable))
     }
 
     /// Does this member miss the reports of another one that this node hears?

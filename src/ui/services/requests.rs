@@ -178,6 +178,9 @@ pub fn evacuation(node: NodeId, frozen: &str, snapshot: &Snapshot<'_>, f: &mut F
             _ if !row.holders().contains(node) => {
                 match row.holders().intersection(snapshot.status.blocking()).first() {
                     Some(owner) => return warn_of(&row, Some(owner), f),
+                    None if row.failing_owner().iter().any(|owner| row.obstacle(owner).is_none()) => {
+                        "has failed recently, and may STAY DOWN if it fails again: no other node can take it over"
+                    }
                     None => "needs a node, and will STAY DOWN: no other node can run it",
                 }
             }

@@ -217,6 +217,14 @@ fn every_situation_is_explained() {
             },
             &["may drain", "may leave"],
         ),
+        (
+            "the owner has restarted it, and this is the last standby",
+            |w| {
+                let moved = w.is(1, State::Stopped).is(2, State::Running).unable(3, MISSING);
+                moved.and(|w| w.report(2).failure = Some(CRASHED))
+            },
+            &["may leave"],
+        ),
         ("a member still probes", |w| w.is(1, State::Stopped).is(4, State::Unknown), &[]),
         ("moved", |w| w.agreed(Verb::Move, Some(1)), &[]),
         ("stopped", |w| w.is(1, State::Stopped).agreed(Verb::Stop, None), &[]),

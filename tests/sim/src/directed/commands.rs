@@ -751,6 +751,41 @@ pub(super) fn harm_leave_names_the_service_of_a_blocking_owner() {
     }
 }
 
+/// HARM: the last standby warns of its leave at every moment at which the owner still tries to restart the service.
+pub(super) fn harm_leave_names_the_service_of_a_failing_owner() {
+    use quorate::base::ServiceSet;
+    for (nodes, down) in [(&[2, 1][..], ServiceSet::of(0)), (&[2, 1, 3], ServiceSet::EMPTY)] {
+        for defect in [Defect::Hangs(Start), Defect::Crashes, Defect::Fails(Start)] {
+            let mut world = shipped(3, true, &[web(nodes)]);
+            assert_eq!(world.preview_of_leave(node(1)), ServiceSet::EMPTY);
+            world.add_defect(defect, set(&[2]), DAEMON, FOREVER);
+            world.end_resource(DAEMON);
+            assert!(world.run_until_exactly(100 * S, |world| world.report_of(node(2), 0).unwrap().failure.is_some()));
+            wait(&mut world, 100 * MS);
+            let end = world.now() + 300 * S;
+            while !world.report_of(node(1), 0).unwrap().state.holds() {
+                assert_eq!(world.preview_of_leave(node(1)), down, "{defect:?}");
+                assert!(world.now() < end, "the service does not fail over");
+                wait(&mut world, 100 * MS);
+            }
+        }
+    }
+}
+
+/// HARM: a leave that was called off warns when it is repeated while the heir still has the service.
+pub(super) fn harm_repeated_leave_names_the_service_of_a_failing_heir() {
+    let mut world = shipped(3, true, &[web(&[2, 3])]);
+    world.add_defect(Defect::Crashes, set(&[3]), DAEMON, FOREVER);
+    assert!(leave_is_called_off(&mut world));
+    reach(&mut world, "node 2 offers itself again", |world| world.report_of(node(2), 0).unwrap().obstacle.is_none());
+    assert_eq!(world.holders_of(GROUP), set(&[3]));
+    while !world.report_of(node(2), 0).unwrap().state.holds() {
+        assert!(!world.preview_of_leave(node(2)).is_empty());
+        assert!(world.now() < 600 * S, "the service does not return");
+        wait(&mut world, 100 * MS);
+    }
+}
+
 /// S6: without the coordinator, two members that do not hear each other would evict one another.
 pub(super) fn s6_leave_is_refused_beside_a_broken_link() {
     for qdisk in [false, true] {
