@@ -93,9 +93,10 @@ pub const SUBJECTS: &[Subject] = &[
     Subject {
         name: "agent",
         paths: "src/agent/run/ src/agent/machine src/agent/worker src/agent/host/ src/drv/os/ src/drv/sys \
-                src/drv/arena xtask/src/build xtask/src/static.ld tests/bench/ tests/system/src/vm/long_run/",
+                src/drv/arena xtask/src/build xtask/src/static.ld tests/system/src/vm/long_run/",
         tests: "bench vm::health vm::long-run",
     },
+    Subject { name: "benchmarks", paths: "tests/bench/", tests: "bench" },
     Subject {
         name: "saved cluster",
         paths: "tests/system/src/vm/formed/",
