@@ -33,6 +33,8 @@ fn toml(nodes: u8, timing_keys: &str) -> Result<String> {
     let mut text = format!("[cluster]\nname = \"bench\"\nkey = \"{key}\"\n");
     text += &format!("[qdisk]\ndevice = \"qdisk.img\"\nlabel = \"bench\"\nsigning_key = \"{signing_key}\"\n");
     text += "[[data]]\ndevice = \"data.img\"\n";
+    // An emulated disk has no queue of writes to wait for, and corosync does not fence at all.
+    text += "[fencing]\ntrust_abort = true\n";
     for id in 1..=nodes {
         // With longer names, a view of 64 nodes would not fit in a log line.
         let name = format!("{}{}", char::from(b'a' + id / 10), id % 10);
