@@ -1,6 +1,6 @@
 //! Compares measurements with their limits.
 
-/// The limit for the resident memory of an agent in a cluster of five.
+/// The limit for the resident memory of an agent in a cluster of five VMs.
 pub const RESIDENT_KIB_MAX: u64 = 7168;
 
 /// The table, printed row by row.
