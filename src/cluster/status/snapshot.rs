@@ -1,7 +1,7 @@
 //! Collects a `Status`.
 
 use super::{DataStatus, KEYS_LISTED_MAX, NodeStatus, Stage, Status, Tolerance, waiting};
-use crate::base::{NodeId, NodeSet};
+use crate::base::{NodeId, NodeSet, View};
 use crate::cluster::cx::{Cx, End};
 use crate::cluster::policy::{Policy, flapping, stalls};
 use crate::cluster::requests::LastingAlarms;
@@ -91,7 +91,11 @@ fn stage(cx: &Cx, state: &State) -> Stage {
 /// A node as its peers see it.
 fn node_status(cx: &Cx, state: &State, policy: &Policy, node: NodeId, now_ms: u64) -> NodeStatus {
     let (peer, alive, view) = (state.peers.of(node), state.peers.is_alive(node), state.member.committed());
-    let member = view.is_some_and(|view| state.peers.is_member_of(cx, view, node));
+    // Behind a broken link, this node may never have heard the incarnation that its own view has admitted.
+    let is_unheard =
+        |view: &View| view.members.contains(node) && state.peers.incarnation_of(cx, node) < view.incarnations.of(node);
+    let member = view.is_some_and(|view| state.peers.is_member_of(cx, view, node))
+        || state.member.joined(cx).is_some_and(is_unheard);
     let (config, staged) = configs::of(cx, state, node);
     let (seen_ms_ago, longest_silence_ms, tolerated) = policy.detector.report(cx, node, now_ms);
     NodeStatus {

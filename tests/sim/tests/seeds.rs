@@ -118,6 +118,13 @@ fn a_node_counts_only_the_outage_that_it_has_seen() {
     assert!(report.violation.is_none(), "{report}");
 }
 
+/// A node boots behind a broken link, and never hears the only member that may run a service.
+#[test]
+fn a_member_that_was_never_heard_is_a_member() {
+    let report = play_as_drawn(Options::draw_for_accident(22000798, Accident::Command));
+    assert!(report.violation.is_none(), "{report}");
+}
+
 /// The run ends while a view records the next failed start of a service that crashes everywhere.
 #[test]
 fn a_change_of_the_view_is_no_harm() {

@@ -799,6 +799,22 @@ pub(super) fn s6_leave_is_refused_beside_a_broken_link() {
     }
 }
 
+/// TRUTH: a link counts as broken on both sides, even if one side has booted since and was never heard by the other.
+pub(super) fn truth_link_is_still_broken_after_a_reboot() {
+    let mut world = shipped(3, true, &[web(&[2])]);
+    world.cut(&[node(2)], &[node(3)], true);
+    wait(&mut world, 10 * S);
+    let former = world.key_of(node(3));
+    world.power_off(node(3));
+    world.power_on(node(3), 30 * S);
+    wait(&mut world, 40 * S);
+    reach(&mut world, "node 3 is back", |world| world.gate_open(node(3)) && world.key_of(node(3)) != former);
+    for id in 1..=3 {
+        let troubles = world.troubles_after(node(id), 10 * S);
+        assert_eq!(troubles.to_string(), "degraded (broken-link)", "on node {id}");
+    }
+}
+
 /// TRUTH: a drain gets its answer although the drained node does not hear the new owner.
 pub(super) fn truth_drain_ends_beside_a_broken_link() {
     let mut world = shipped(3, true, &[web(&[2, 3])]);
