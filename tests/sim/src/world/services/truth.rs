@@ -86,7 +86,7 @@ impl World {
         for step in 1..=length / STEP {
             self.run_to(self.now + STEP);
             self.with_facts(node, |facts| {
-                if step * STEP % S == 0 {
+                if (step * STEP).is_multiple_of(S) {
                     onsets.update(facts, self.machines[node.index()].clock.ms(self.now));
                 }
                 onsets.follow(facts.services.map_or(&[], |overview| overview.specs));
