@@ -157,14 +157,18 @@ impl Node<'_> {
     }
 }
 
+/// With these votes of the quorum disk, the last node continues alone.
+fn default_qdisk_votes(nodes: &[Node<'_>]) -> i64 {
+    defaults::qdisk_votes(nodes.iter().map(Node::votes)).into()
+}
+
 /// The quorum disk's votes, and whether they differ from cluster.conf. The qdiskd manual recommended one vote per node,
 /// and a disk used only for scoring had none. `config::check` rejects both.
 fn qdisk_votes(disk: &Element, nodes: &[Node<'_>]) -> (i64, bool) {
     let all: i64 = nodes.iter().map(|node| i64::from(node.votes())).sum();
     let votes = disk.get("votes").and_then(|votes| votes.parse().ok());
     let usable = votes.filter(|votes| (1..all).contains(votes));
-    let last_one_stands = || defaults::qdisk_votes(nodes.iter().map(Node::votes)).into();
-    (usable.unwrap_or_else(last_one_stands), votes != usable)
+    (usable.unwrap_or_else(|| default_qdisk_votes(nodes)), votes != usable)
 }
 
 impl<'a> Import<'a> {
@@ -342,7 +346,11 @@ impl<'a> Import<'a> {
             );
         }
         let own: i64 = nodes.iter().map(|node| i64::from(node.votes())).sum();
-        let sum = own.saturating_add(self.first("quorumd").map_or(0, |disk| qdisk_votes(disk, nodes).0));
+        let of_disk = match self.first("quorumd") {
+            Some(disk) => qdisk_votes(disk, nodes).0,
+            None => self.given.qdisk.map_or(0, |_| default_qdisk_votes(nodes)),
+        };
+        let sum = own.saturating_add(of_disk);
         if self.number(cman, "expected_votes").is_some_and(|expected| expected != sum) {
             self.left(cman, "expected_votes", &format!("it is always the sum of all votes, {sum}"));
         }

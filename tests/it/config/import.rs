@@ -115,6 +115,27 @@ fn an_imported_quorum_disk_gets_valid_votes() {
     assert!(reported.contains("Not converted: cman two_node=\"1\""), "{reported}");
 }
 
+/// Most RHCS clusters of two nodes had no quorum disk, and need one now.
+#[test]
+fn a_quorum_disk_is_added_to_a_cluster_that_had_none() {
+    let conf = format!(
+        r#"<cluster name="c"><cman expected_votes="1" two_node="1"/>{DISK}
+        <clusternodes><clusternode name="a"/><clusternode name="b"/></clusternodes></cluster>"#
+    );
+    let address = strings(&["a=10.0.0.1/24", "b=10.0.0.2/24"]);
+    for (qdisk, label, votes) in
+        [(None, None, 2), (Some("lun:1"), Some("qdisk"), 3), (Some("label:tie"), Some("tie"), 3)]
+    {
+        let given = Given { address: &address, qdisk, keys: Some(LAB_KEYS), ..Given::default() };
+        let imported = import(&conf, &given).unwrap();
+        assert_eq!(imported.refused, None, "{qdisk:?}");
+        let cluster = text::cluster(&imported.toml).unwrap();
+        assert_eq!(cluster.qdisk.as_ref().map(|disk| disk.label.as_str()), label);
+        assert_eq!(cluster.expected_votes(), votes);
+        assert!(reported(&imported).contains(&format!("the sum of all votes, {votes}.")), "{}", reported(&imported));
+    }
+}
+
 /// `ccs --addfenceinst` writes the disks into each node. If the nodes have different ones, the shared disks are
 /// unknown.
 #[test]

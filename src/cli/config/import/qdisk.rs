@@ -6,18 +6,30 @@ use super::{Import, Node, qdisk_votes};
 use crate::cli::config::xml::Element;
 use crate::config::show::Text;
 
+const DEFAULT_LABEL: &str = "qdisk";
+
 impl Import<'_> {
     pub(super) fn qdisk(&mut self, nodes: &[Node<'_>]) {
-        let Some(disk) = self.first("quorumd") else { return };
-        self.line("\n[qdisk]");
-        let label = &self.renamed(disk, "label", "qdisk", "the disk gets that label when it is formatted");
-        match (self.given.qdisk, disk.get("device")) {
-            (Some(device), _) | (None, Some(device)) => self.device(device),
-            // qdiskd looked for the disk by its label.
-            (None, None) => self.text_key("device", &format!("label:{label}")),
+        match (self.first("quorumd"), self.given.qdisk) {
+            (Some(disk), _) => self.quorumd(disk, nodes),
+            (None, Some(device)) => self.qdisk_table(device, device.strip_prefix("label:").unwrap_or(DEFAULT_LABEL)),
+            (None, None) => {}
         }
+    }
+
+    /// Begins `[qdisk]` with the keys that have no default.
+    fn qdisk_table(&mut self, device: &str, label: &str) {
+        self.line("\n[qdisk]");
+        self.device(device);
         self.text_key("label", label);
         self.secret("qdisk", "signing_key", self.given.keys.map(|[_, key]| key));
+    }
+
+    fn quorumd(&mut self, disk: &Element, nodes: &[Node<'_>]) {
+        let label = self.renamed(disk, "label", DEFAULT_LABEL, "the disk gets that label when it is formatted");
+        // qdiskd looked for the disk by its label.
+        let by_label = format!("label:{label}");
+        self.qdisk_table(self.given.qdisk.or(disk.get("device")).unwrap_or(&by_label), &label);
         if self.number(disk, "votes").is_some() {
             let (votes, others) = qdisk_votes(disk, nodes);
             if others {
