@@ -242,7 +242,7 @@ fn heuristics(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
     if heuristics.score() >= min {
         return render::config_status(snapshot, out).map(|()| Done);
     }
-    let low = |row: &&NodeStatus| row.member && !row.flags.contains(NodeFlags::SCORE_OK);
+    let low = |row: &&NodeStatus| row.member && row.alive && !row.flags.contains(NodeFlags::SCORE_OK);
     let low = snapshot.status.nodes.iter().filter(low).map(|row| row.id).chain([snapshot.status.node]);
     writeln!(
         out,

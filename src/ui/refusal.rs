@@ -236,6 +236,9 @@ fn fence_question(victim: WithNames<'_, NodeId>, f: &mut Formatter<'_>) -> fmt::
     if !status.with_broken_links().union(unheard).is_empty() && status.nodes_with(hears_all).is_empty() {
         f.write_str(" ANOTHER NODE IS RESET afterwards, because the remaining members cannot all reach each other.")?;
     }
+    if unheard.contains(id) && rows(snapshot).next().is_some() {
+        return f.write_str("\nThis node has no link to it, and cannot see which services it holds.");
+    }
     rows(snapshot)
         .filter(|row| row.owner() == Some(id))
         .try_for_each(|row| write!(f, "\nIt holds service {}.", row.name()))

@@ -213,6 +213,22 @@ impl<'a> ServiceStatus<'a> {
         self.current().is_some_and(|overview| overview.loses_last_place(self.index, node, unreliable))
     }
 
+    /// May it need another node, and would none be left if `rival` moved to this member?
+    pub fn loses_last_place_to(&self, rival: &ServiceStatus<'_>, node: NodeId) -> bool {
+        let Some(before) = self.current() else { return false };
+        let mut after = *before;
+        after.plan.orders[rival.index] = Order::Run(node);
+        let is_taken = before.obstacle(self.index, node).is_none() && after.obstacle(self.index, node).is_some();
+        let is_freed =
+            |left| matches!(self.obstacle(left), Some(Obstacle::Apart(_))) && self.report(left).obstacle.is_none();
+        is_taken && !rival.holders().iter().any(is_freed) && self.loses_last_place_with(node)
+    }
+
+    /// Is one of the members that may run it beyond a broken link?
+    pub fn has_an_unheard_node(&self) -> bool {
+        self.status.out_of_earshot().iter().any(|node| self.obstacle(node) != Some(Obstacle::NotListed))
+    }
+
     /// Does this member miss the reports of another one that this node hears?
     pub(super) fn has_broken_link(&self, node: NodeId) -> bool {
         self.status.with_broken_links().contains(node)
@@ -255,7 +271,6 @@ impl<'a> ServiceStatus<'a> {
     /// Its state in the whole cluster.
     pub fn condition(&self) -> Condition {
         let has_failed = |node| matches!(self.obstacle(node), Some(Obstacle::Failed(_)));
-        let is_listed = |node| self.obstacle(node) != Some(Obstacle::NotListed);
         match self.holders().first().map(|node| self.report(node).state) {
             None if self.current().is_none() => Condition::Unknown,
             _ if !self.stuck().is_empty() => Condition::Stuck,
@@ -266,7 +281,7 @@ impl<'a> ServiceStatus<'a> {
             Some(State::Starting) => Condition::Starting,
             Some(State::Found) => Condition::Found,
             Some(_) => Condition::Stopping,
-            None if self.status.out_of_earshot().iter().any(is_listed) => Condition::Unknown,
+            None if self.has_an_unheard_node() => Condition::Unknown,
             None if self.has(Flags::STOPPED) => Condition::Stopped,
             None if self.next().is_none() && self.nodes_in(State::Stopped).iter().any(has_failed) => Condition::Failed,
             None => Condition::Waiting,

@@ -226,9 +226,8 @@ fn list(items: &mut dyn Iterator<Item = Cell>, columns: usize) -> Cell {
 
 fn footer(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     let status = snapshot.status;
-    if rows(snapshot).any(|row| row.holders() == NodeSet::EMPTY) {
-        writeln!(out, "Not running: {}", fmt::from_fn(|f| idle_services(snapshot, f)))?;
-    }
+    ownerless_services("Not running: ", |condition| condition != Condition::Unknown, snapshot, out)?;
+    ownerless_services("Not seen from here: ", |condition| condition == Condition::Unknown, snapshot, out)?;
     if status.waiting_for != Waiting::Nothing && !summary::has_left(snapshot) {
         writeln!(out, "Waiting for: {}", WithNames(snapshot, status.waiting_for))?;
     }
@@ -244,8 +243,17 @@ fn footer(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
 }
 
 /// The services without an owner.
-fn idle_services(snapshot: &Snapshot<'_>, f: &mut Formatter<'_>) -> fmt::Result {
-    let idle = rows(snapshot).filter(|row| row.holders().is_empty());
-    let mut items = idle.map(|row| cell(format_args!("{} ({})", row.name(), row.condition().as_str())));
-    f.write_str(&list(&mut items, COLUMNS - "Not running: ".len()))
+/// A line with the services that are in no node's row and whose condition fits, if there are any.
+fn ownerless_services(
+    title: &str,
+    fits: fn(Condition) -> bool,
+    snapshot: &Snapshot<'_>,
+    out: &mut Wrap<'_>,
+) -> fmt::Result {
+    let ownerless = rows(snapshot).filter(|row| row.holders().is_empty() && fits(row.condition()));
+    let mut items = ownerless.map(|row| cell(format_args!("{} ({})", row.name(), row.condition().as_str()))).peekable();
+    if items.peek().is_none() {
+        return Ok(());
+    }
+    writeln!(out, "{title}{}", list(&mut items, COLUMNS - title.len()))
 }

@@ -6,7 +6,7 @@ use core::fmt::{self, Display, Formatter, Write};
 use super::super::date::{Ctime, Date};
 use super::super::query::{Field, NodeOptions, RhcsQuery};
 use super::super::services::rgmanager::{self, NO_QUORUM};
-use super::super::services::row::{Row as Service, rows as services};
+use super::super::services::row::{Condition, Row as Service, rows as services};
 use super::super::snapshot::Snapshot;
 use super::dlm_tool;
 use crate::base::NodeId;
@@ -142,6 +142,10 @@ fn shows_services(snapshot: &Snapshot<'_>) -> bool {
     snapshot.status.quorate && !snapshot.agent.cluster.services.is_empty()
 }
 
+fn is_unknown(row: &Service<'_>) -> bool {
+    row.condition() == Condition::Unknown
+}
+
 fn service_table(only: Option<&str>, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     if !shows_services(snapshot) {
         return writeln!(out, "Service states unavailable: {}", NO_QUORUM.1);
@@ -150,7 +154,8 @@ fn service_table(only: Option<&str>, snapshot: &Snapshot<'_>, out: &mut dyn Writ
     writeln!(out, " {:SERVICE_COLUMNS$} {:SERVICE_COLUMNS$} -----", "------- ----", "----- ------")?;
     let width = SERVICE_COLUMNS - "service:".len();
     for row in services(snapshot).filter(|row| only.is_none_or(|name| name == row.name())) {
-        let owner = row.owner().map_or("(none)", |node| snapshot.name(node));
+        let owner =
+            row.owner().map_or(if is_unknown(&row) { "(unknown)" } else { "(none)" }, |node| snapshot.name(node));
         let (_, state) = rgmanager::state(row.condition());
         let frozen = if row.has(Flags::FROZEN) { " [Z]" } else { "" };
         writeln!(out, " service:{:width$} {owner:SERVICE_COLUMNS$} {state}{frozen}", row.name())?;
@@ -198,7 +203,8 @@ fn clustat_xml(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
 fn group(row: &Service<'_>, out: &mut dyn Write) -> fmt::Result {
     let (number, state) = rgmanager::state(row.condition());
     let (flags, frozen) = if row.has(Flags::FROZEN) { (1, "frozen") } else { (0, "") };
-    let owner = Xml(row.owner().map_or("none", |node| row.snapshot.name(node)));
+    let owner =
+        Xml(row.owner().map_or(if is_unknown(row) { "unknown" } else { "none" }, |node| row.snapshot.name(node)));
     write!(out, "    <group name=\"service:{}\" state=\"{number}\" state_str=\"{state}\" ", Xml(row.name()))?;
     write!(out, "flags=\"{flags}\" flags_str=\"{frozen}\" owner=\"{owner}\" last_owner=\"none\" restarts=\"0\" ")?;
     writeln!(out, "last_transition=\"0\" last_transition_str=\"{}\"/>", Ctime(Date::of(0)))

@@ -142,6 +142,15 @@ pub fn consequences(command: &ServiceCommand, snapshot: &Snapshot<'_>, f: &mut F
     if request.force && !holders.is_empty() {
         write!(f, " DANGER: if it cannot be stopped, {from} will be reset, with everything else that runs there.")?;
     }
+    if let Some(node) = request.node.filter(|_| request.verb == Verb::Move) {
+        for other in rows(snapshot).filter(|other| other.loses_last_place_to(&row, node)) {
+            let (other, node) = (other.name(), snapshot.name(node));
+            write!(
+                f,
+                "\nDANGER: {other} may need {node}, and must stay apart from {name}. {other} may then STAY DOWN."
+            )?;
+        }
+    }
     match request.verb {
         Verb::Stop => Ok(()),
         _ if holders.is_empty() => warn_of(&row, request.node.or(row.next()), f),
@@ -190,6 +199,9 @@ pub fn evacuation(node: NodeId, frozen: &str, snapshot: &Snapshot<'_>, f: &mut F
             Some(next) => {
                 write!(f, "\nService {} will move to another node, which interrupts its clients.", row.name())?;
                 return warn_of(&row, Some(next), f);
+            }
+            None if row.has_an_unheard_node() => {
+                "will be stopped, and may STAY DOWN: this node cannot see whether another node can run it"
             }
             None => "will be stopped and STAY DOWN: no other node can run it",
         };

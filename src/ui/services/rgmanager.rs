@@ -20,6 +20,8 @@ const NO_NODE: Code = (244, "Target node dead / nonexistent");
 
 const STOPPED: Code = (110, "stopped");
 const FAILED: Code = (114, "failed");
+/// rgmanager's number for a service of which it knew nothing yet.
+const UNKNOWN: Code = (115, "unknown");
 const RECOVERABLE: Code = (117, "recoverable");
 const DISABLED: Code = (119, "disabled");
 /// The states for which `clustat -s` exits with their number.
@@ -31,7 +33,8 @@ pub const fn state(condition: Condition) -> Code {
         Condition::Starting => (111, "starting"),
         Condition::Running | Condition::Silent | Condition::Unchecked => (112, "started"),
         Condition::Stopping => (113, "stopping"),
-        Condition::Waiting | Condition::Unknown => STOPPED,
+        Condition::Waiting => STOPPED,
+        Condition::Unknown => UNKNOWN,
         Condition::Stuck | Condition::Found | Condition::Conflict => FAILED,
         Condition::Failed => RECOVERABLE,
         Condition::Stopped => DISABLED,
@@ -42,7 +45,7 @@ pub const fn state(condition: Condition) -> Code {
 pub fn status_code(name: &str, snapshot: &Snapshot<'_>) -> u8 {
     match Row::named(snapshot, name).map(|row| state(row.condition())) {
         Some(state) if snapshot.status.quorate && DOWN.contains(&state) => state.0,
-        Some(_) if snapshot.status.quorate => 0,
+        Some(state) if snapshot.status.quorate && state != UNKNOWN => 0,
         _ => 1,
     }
 }

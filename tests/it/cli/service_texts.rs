@@ -43,6 +43,16 @@ kind = "unit"
 unit = "apache2.service"
 "#;
 
+const DB: &str = r#"
+[[service]]
+name = "db"
+nodes = ["my-vm3", "my-vm2"]
+apart_from = ["web"]
+[[service.resource]]
+kind = "unit"
+unit = "postgresql.service"
+"#;
+
 const BUSY: Failure = Failure { resource: 0, operation: Operation::Stop, fault: Fault::Busy };
 pub const REFUSED: Failure = Failure { resource: 0, operation: Operation::Start, fault: Fault::MountRefused };
 pub const CRASHED: Failure = Failure { resource: 1, operation: Operation::Check, fault: Fault::NotRunning };
@@ -135,6 +145,20 @@ impl World {
         self.is(1, State::Stopped)
     }
 
+    /// The link between this node and node 2 is broken, and the coordinator hears both.
+    fn without_link_to_2(&mut self) -> &mut World {
+        self.and(|w| w.status.nodes[1].alive = false)
+    }
+
+    /// `db` must stay apart from `web`. It has failed on node 3, where it still runs, and its only standby is node 2.
+    fn with_a_failing_rival(&mut self) -> &mut World {
+        let text = std::fs::read_to_string("configs/five-node.toml").unwrap() + WEB + DB;
+        self.cluster.services = schema::text::cluster(&text).unwrap().services;
+        let db = &mut self.reports[node(3).index()].as_mut().unwrap().services[1];
+        *db = ServiceReport { state: State::Running, failure: Some(Failure { resource: 0, ..CRASHED }), ..*db };
+        self
+    }
+
     pub fn with_snapshot<T>(&self, use_snapshot: impl FnOnce(&Snapshot<'_>) -> T) -> T {
         let specs: Vec<_> =
             self.cluster.services.iter().map(|service| ServiceSpec::of(&service, &self.cluster)).collect();
@@ -223,6 +247,17 @@ fn every_situation_is_explained() {
                 let moved = w.is(1, State::Stopped).is(2, State::Running).unable(3, MISSING);
                 moved.and(|w| w.report(2).failure = Some(CRASHED))
             },
+            &["may leave"],
+        ),
+        ("a rival may need the standby", World::with_a_failing_rival, &["may service move web"]),
+        (
+            "the owner is beyond a broken link",
+            |w| w.is(1, State::Stopped).is(2, State::Running).without_link_to_2(),
+            &["status", "clustat -s web", "service-state web", "may fence 2"],
+        ),
+        (
+            "the standby is beyond a broken link",
+            |w| w.unable(3, MISSING).is(2, State::Unknown).without_link_to_2(),
             &["may leave"],
         ),
         ("a member still probes", |w| w.is(1, State::Stopped).is(4, State::Unknown), &[]),

@@ -111,6 +111,13 @@ fn a_drain_warns_of_a_service_that_waits_for_its_start() {
     assert!(report.violation.is_none(), "{report}");
 }
 
+/// A service moves to the last standby of a rival whose owner has lost its disk. The preview has to name that rival.
+#[test]
+fn a_move_warns_of_a_rival_that_loses_its_last_place() {
+    let report = play_as_drawn(Options::draw_for_accident(345746858, Accident::Command));
+    assert!(report.violation.is_none(), "{report}");
+}
+
 /// A broken link hides a service that is down, until the node behind the link leaves.
 #[test]
 fn a_node_counts_only_the_outage_that_it_has_seen() {

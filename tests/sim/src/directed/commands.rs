@@ -736,6 +736,28 @@ pub(super) fn harm_leave_names_the_rival_that_loses_its_last_place() {
     }
 }
 
+/// HARM: so does a move, unless the rival has another place, or gets the one that the move frees.
+pub(super) fn harm_move_names_the_rival_that_loses_its_last_place() {
+    use quorate::base::ServiceSet;
+    use quorate::base::directives::ServiceRequest;
+    for (web_nodes, to, is_lost) in
+        [(&[2, 3][..], 3, true), (&[2, 3], 4, false), (&[2, 3, 4], 3, false), (&[2, 3, 1], 3, false)]
+    {
+        let apart = ServiceSpec { apart_from: ServiceSet::of(1), ..web(web_nodes) };
+        let mut world = running_in(Options::calm(4, true), &[apart, db(&[1, 3, 4])]);
+        let request = ServiceRequest { verb: Verb::Move, service: db(&[]).id, node: Some(node(to)), force: false };
+        wait(&mut world, 10 * S);
+        assert_eq!(world.preview_of_move(node(1), request), Some(ServiceSet::EMPTY));
+        world.unplug_disk(node(2), 0, true);
+        reach(&mut world, "the fault is known", |world| world.report_of(node(2), 0).unwrap().obstacle.is_some());
+        wait(&mut world, S);
+        assert_eq!(world.preview_of_move(node(1), request).unwrap().contains(0), is_lost);
+        assert!(world.request_service(node(1), request));
+        wait(&mut world, 200 * S);
+        assert_eq!(world.answering(ADDRESS).without(set(&[2])).is_empty(), is_lost, "{web_nodes:?}, to {to}");
+    }
+}
+
 /// HARM: the last standby warns of its leave if the owner is about to be evicted for a disk that the service does not
 /// use.
 pub(super) fn harm_leave_names_the_service_of_a_blocking_owner() {

@@ -537,6 +537,7 @@ macro_rules! each_directed_scenario {
             truth_link_is_still_broken_after_a_reboot,
             truth_no_command_hides_a_service_that_is_down,
             harm_leave_names_the_rival_that_loses_its_last_place,
+            harm_move_names_the_rival_that_loses_its_last_place,
             harm_leave_names_the_service_of_a_blocking_owner,
             harm_leave_names_the_service_of_a_failing_owner,
             harm_repeated_leave_names_the_service_of_a_failing_heir,

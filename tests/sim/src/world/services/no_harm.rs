@@ -324,6 +324,16 @@ impl World {
         self.preview(Command::Leave(node)).down
     }
 
+    /// The other services that would stay down after a move, according to its preview. `None` if it is refused.
+    pub fn preview_of_move(&self, by: NodeId, request: ServiceRequest) -> Option<ServiceSet> {
+        let core = self.machines[by.index()].node.as_ref()?;
+        let (status, overview, to) =
+            (self.status_of(by)?, core.service_overview()?, core.may_request(request).ok()?.node?);
+        let moved = ServiceStatus::new(&status, Some(&overview), overview.index(request.service)?);
+        let losers = ServiceStatus::all(&status, &overview).filter(|other| other.loses_last_place_to(&moved, to));
+        Some(losers.map(|other| other.index()).collect())
+    }
+
     /// By the questions that `ui::services::requests::evacuation` asks.
     fn preview(&self, command: Command) -> Preview {
         let mut preview = Preview::default();
@@ -331,6 +341,9 @@ impl World {
             Command::Request(_, request) if request.verb == Verb::Stop => {
                 let index = self.settings.services.iter().position(|spec| spec.id == request.service);
                 return Preview { down: index.into_iter().collect(), ..preview };
+            }
+            Command::Request(by, request) if request.verb == Verb::Move => {
+                return Preview { down: self.preview_of_move(by, request).unwrap_or_default(), ..preview };
             }
             Command::Request(by, ServiceRequest { verb: Verb::Drain, node: Some(node), .. }) => (by, node),
             Command::Leave(node) => (node, node),
