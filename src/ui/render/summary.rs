@@ -39,7 +39,15 @@ pub fn may_fail_with(snapshot: &Snapshot<'_>, qdisk_votes: u16) -> u32 {
     let with_qdisk = fatal_failures(&mut online(), qdisk_votes.into(), status.quorum);
     let claimants = online().filter(claims).count() as u32;
     let without_qdisk = claimants + fatal_failures(&mut online().filter(|node| !claims(node)), 0, status.quorum);
-    with_qdisk.min(without_qdisk).saturating_sub(1)
+    let by_votes = with_qdisk.min(without_qdisk).saturating_sub(1);
+    let with_broken_links = status.with_broken_links();
+    if with_broken_links.is_empty() {
+        return by_votes;
+    }
+    // Once the nodes that reach all others have failed, the rest fence each other, at worst down to one node.
+    let linking = online().filter(|node| !with_broken_links.contains(node.id)).count() as u32;
+    let is_one_enough = by_votes + 1 >= online().count() as u32;
+    by_votes.min(if is_one_enough { linking } else { linking.saturating_sub(1) })
 }
 
 /// The smallest number of these nodes whose failure leaves fewer votes than `quorum`, or no node.

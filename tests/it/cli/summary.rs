@@ -129,6 +129,20 @@ fn may_fail_holds_for_every_choice_of_nodes() {
     }
 }
 
+/// The first nodes reach all others. Each of the rest reaches only those.
+#[test]
+fn may_fail_counts_the_fences_behind_broken_links() {
+    for (linking, qdisk, may_fail) in [(5, 0, 2), (3, 0, 2), (2, 0, 1), (1, 0, 0), (5, 4, 4), (3, 4, 3), (1, 4, 1)] {
+        let quorum = (5 + u32::from(qdisk)) / 2 + 1;
+        let mut status = Status { quorum, qdisk_votes: Some(qdisk), ..active() };
+        for row in &mut status.nodes[linking.into()..] {
+            row.hears = (1u8..=linking).map(node).chain([row.id]).collect();
+        }
+        let json = with(&status, &cluster(), |snapshot| ask("status json", snapshot).1);
+        assert!(json.contains(&format!("\"may_fail\":{may_fail},")), "{linking} {qdisk}: {json}");
+    }
+}
+
 #[test]
 fn status_gate_wait_and_mount_agree() {
     for (status, storage) in [
