@@ -1,6 +1,6 @@
 //! `status`: does it work, what is broken, and what do I type? It fits on a screen of 24 lines for five nodes.
 
-use core::fmt::{self, Display, Formatter, Write};
+use core::fmt::{self, Display, Write};
 
 use super::super::health::{self, counted};
 use super::super::messages::health::{advise, clause};
@@ -10,8 +10,8 @@ use super::super::services::row::{Condition, rows};
 use super::super::snapshot::{MountState, Snapshot};
 use super::super::wrap::{COLUMNS, Wrap};
 use super::{mounts, summary};
+use crate::base::NodeId;
 use crate::base::directives::Flags;
-use crate::base::{NodeId, NodeSet};
 use crate::cluster::status::{NodeStatus, Waiting};
 use crate::config::device::DiskName;
 use crate::disk::NodeFlags;
