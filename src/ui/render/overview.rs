@@ -242,7 +242,6 @@ fn footer(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     super::fences::status_line(snapshot, out)
 }
 
-/// The services without an owner.
 /// A line with the services that are in no node's row and whose condition fits, if there are any.
 fn ownerless_services(
     title: &str,
