@@ -348,18 +348,18 @@ impl Overview<'_> {
     }
 
     /// Does the service need another node, and would none be left once `leaving` has handed its services to others?
-    /// `blocking`: the members that are about to be evicted, even if the service does not use the disk that they lack.
-    pub fn loses_last_place(&self, service: usize, leaving: NodeId, blocking: NodeSet) -> bool {
+    /// `unreliable`: the members on which the service cannot count, although they report no obstacle.
+    pub fn loses_last_place(&self, service: usize, leaving: NodeId, unreliable: NodeSet) -> bool {
         let (flags, holders) = (self.directive(service).flags, self.holders(service));
         if flags.contains(Flags::FROZEN) || flags.contains(Flags::STOPPED) || holders.contains(leaving) {
             return false;
         }
-        if !self.needs_a_place(service) && !holders.is_subset(blocking) {
+        if !self.needs_a_place(service) && !holders.is_subset(unreliable) {
             return false;
         }
         let rivals = || self.others_on(service, leaving).filter(|other| self.are_rivals(service, *other));
         let taken: NodeSet = rivals().filter_map(|rival| self.best(rival)).chain([leaving]).collect();
-        let lasting = self.view.members.without(blocking);
+        let lasting = self.view.members.without(unreliable);
         let able: NodeSet = lasting.iter().filter(|node| self.obstacle(service, *node).is_none()).collect();
         !able.is_empty() && able.is_subset(taken)
     }
