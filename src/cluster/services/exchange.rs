@@ -134,7 +134,7 @@ impl Services {
 
     /// True if a program on this node has a device of a service open for writing (rule V4).
     pub fn has_writer(&self) -> bool {
-        self.supervisor.instances.iter().any(|instance| instance.own_report().has_writer)
+        self.supervisor.instances.iter().any(|instance| instance.has_writer())
     }
 
     /// What has become of the services that this node has given up for a drain or a leave.

@@ -99,6 +99,7 @@ impl Supervisor {
             return;
         }
         let has_ended = |instance: &Instance| is_outdated(instance, cx) && !instance.state().holds();
+        let had_writer = self.instances.iter().any(|instance| has_ended(instance) && instance.has_writer());
         let ended = || self.instances.iter().filter(|instance| has_ended(instance) && instance.is_tainted());
         let fault_ms = ended().map(Instance::fault_ms).fold(self.outdated_fault_ms, Option::max);
         let before_ms = self.outdated_fault_ms.map_or(0, |_| self.outdated_taint_ms);
@@ -121,6 +122,9 @@ impl Supervisor {
                 // If removed services still take the room, this one waits for them.
                 None => _ = self.instances.push(Instance::new(spec)),
             }
+        }
+        if had_writer {
+            self.instances.iter_mut().for_each(Instance::inherit_writer);
         }
         self.release_gains(cx);
         if self.outdated(cx).next().is_none() {

@@ -111,6 +111,13 @@ fn a_drain_warns_of_a_service_that_waits_for_its_start() {
     assert!(report.violation.is_none(), "{report}");
 }
 
+/// A change gives a device that is being repaired to another service, while the node of the repair leaves.
+#[test]
+fn a_repair_outlasts_a_change_of_its_service() {
+    let report = play_as_drawn(Options::draw(21061009));
+    assert!(report.violation.is_none(), "{report}");
+}
+
 /// A service moves to the last standby of a rival whose owner has lost its disk. The preview has to name that rival.
 #[test]
 fn a_move_warns_of_a_rival_that_loses_its_last_place() {

@@ -218,12 +218,22 @@ impl Instance {
         // Rule S12: if the old definition has run somewhere, this node was to blame, and is not repaired by a change.
         let stays_suspect = self.history.failed_start.is_some() && self.untried.is_empty();
         // The device that is being written may be that of any of the new mounts.
-        let written = spec.those(|new| new.exclusive && !self.written.is_empty());
+        let written = spec.those(|new| new.exclusive && self.has_writer());
         let Instance { was_here, stopped_here, .. } = *self;
         *self = Instance { gained, written, was_here, stopped_here, ..Instance::new(spec) };
         if stays_suspect {
             self.history.failed_start = Some(FORGOTTEN_START);
         }
+    }
+
+    /// Rule V4: does a program write to one of its devices?
+    pub fn has_writer(&self) -> bool {
+        !self.written.is_empty()
+    }
+
+    /// Rule V4: a program writes to a device of an outdated service. That may be the device of any gained mount.
+    pub fn inherit_writer(&mut self) {
+        self.written = self.written.union(self.gained.intersection(self.spec.those(|new| new.exclusive)));
     }
 
     /// Takes a definition with the same resources. A new `check` is tried at once.
@@ -294,7 +304,7 @@ impl Instance {
             give_ups: self.history.give_ups,
             on_stuck: self.stopping.on_stuck,
             tainted: self.is_tainted(),
-            has_writer: !self.written.is_empty(),
+            has_writer: self.has_writer(),
             was_here: self.was_here,
             was_well: self.stopping.was_well,
             is_displaced: self.displaced.is_some(),

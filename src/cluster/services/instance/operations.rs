@@ -32,7 +32,8 @@ impl Instance {
         let (operation, index) = match self.state {
             State::Unknown | State::Stopped | State::Found => {
                 // Rule V4: all nodes wait for the end of a writer, so no obstacle keeps this one from looking.
-                let has_writer = !self.written.is_empty();
+                // It must not find the resources of an outdated service, though.
+                let has_writer = self.has_writer() && self.gained.is_empty();
                 let urgent = urgent || self.awaited_answer().is_some() || has_writer;
                 if node_obstacle.is_some() && !has_writer {
                     return;

@@ -1071,6 +1071,47 @@ pub(super) fn v4_repair_keeps_its_node_from_leaving() {
     reach(&mut world, "the service runs", |world| !world.answering(ADDRESS).is_empty());
 }
 
+/// V4: a change gives the device to another service while the node of the repair does not probe by itself.
+pub(super) fn v4_repair_outlasts_a_new_name_of_its_service() {
+    let obstacles: [fn(&mut World); 2] =
+        [|world| world.shut_down(node(2)), |world| world.add_defect(Defect::RootFails, set(&[2]), MOUNT, FOREVER)];
+    for begin in obstacles {
+        let mut world = running(&[web(&[2, 3])]);
+        command(&mut world, Verb::Stop, 0);
+        wait(&mut world, 5 * S);
+        world.add_defect(Defect::Written, set(&[2]), MOUNT, 70 * S);
+        command(&mut world, Verb::Start, 0);
+        wait(&mut world, 10 * S);
+        begin(&mut world);
+        wait(&mut world, S);
+        reconfigure(&mut world, |settings| settings.services[0].id = db(&[]).id);
+        wait(&mut world, 40 * S);
+        assert!(world.holders_of(MOUNT).is_empty());
+        wait(&mut world, 20 * S);
+        arrives(&mut world, 3);
+    }
+}
+
+/// V4: as before, and the change also renames a service that is slow to stop. No probe finds its resources.
+pub(super) fn v4_repair_makes_no_finding_of_an_outdated_service() {
+    let mut world = running(&[web(&[2, 3]), db(&[2, 3])]);
+    let mount = DB_ADDRESS - 2;
+    command(&mut world, Verb::Stop, 0);
+    wait(&mut world, 5 * S);
+    world.add_defect(Defect::Written, set(&[2]), MOUNT, FOREVER);
+    command(&mut world, Verb::Start, 0);
+    wait(&mut world, 10 * S);
+    assert_eq!(world.holders_of(mount), set(&[2]));
+    world.add_defect(Defect::Slow, set(&[2]), DB_ADDRESS, 10 * S);
+    let since = world.now();
+    reconfigure(&mut world, |settings| settings.services.iter_mut().for_each(|spec| spec.id.0 += 10));
+    reach(&mut world, "the old service has stopped", |world| world.holders_of(mount).is_empty());
+    let mut later = world.calls().iter().filter(|call| call.at > since && call.node == node(2));
+    assert!(!later.any(|call| (call.resource, call.operation) == (mount, Probe)));
+    reach(&mut world, "the new one runs", |world| !world.answering(DB_ADDRESS).is_empty());
+    assert!(world.holders_of(MOUNT).is_empty());
+}
+
 /// V4: the probe of the node on which a new service was prepared times out once.
 pub(super) fn v4_first_start_waits_for_a_repeated_probe() {
     let mut world = running(&[web(&[2, 3])]);
