@@ -47,15 +47,24 @@ pub fn is_logical_volume(path: &Path) -> bool {
 
 /// Remembers this device as that of the resource, unless the resource has one.
 pub fn hold(path: &Path, cx: &Context<'_>) {
-    let id = |number| Some(DeviceId { number, inode: fs::metadata(in_sysfs(number)).ok()?.ino() });
     if held(cx).is_none() {
-        cx.remember(|memory| memory.device = fs::metadata(path).ok().and_then(|file| id(file.rdev())));
+        cx.remember(|memory| memory.device = id_of(path));
     }
+}
+
+/// `None` if there is no such block device.
+pub fn id_of(path: &Path) -> Option<DeviceId> {
+    let number = fs::metadata(path).ok()?.rdev();
+    Some(DeviceId { number, inode: fs::metadata(in_sysfs(number)).ok()?.ino() })
 }
 
 /// The device that the resource holds, under the kernel's name. `None` also if the kernel has removed it.
 pub fn held(cx: &Context<'_>) -> Option<PathBuf> {
-    let DeviceId { number, inode } = cx.memory().device?;
+    path_of(cx.memory().device?)
+}
+
+/// The kernel's name for the device. `None` if the kernel has removed it.
+pub fn path_of(DeviceId { number, inode }: DeviceId) -> Option<PathBuf> {
     let dir = fs::canonicalize(in_sysfs(number)).ok()?;
     (fs::metadata(&dir).ok()?.ino() == inode).then_some(Path::new("/dev").join(dir.file_name()?))
 }

@@ -51,6 +51,12 @@ pub fn serve() -> bool {
     sys::close_all_on_exec();
     rustix::process::umask(Mode::WGRP | Mode::WOTH);
     let cx = &Context::new(&task);
+    if task.operation == Operation::Probe
+        && let Err(fault) = mount::require_end_of_writer(cx)
+    {
+        cx.report(task.op, Err(fault));
+        return true;
+    }
     match &task.kind {
         Kind::Lvm(group) => operate(&lvm::Group(group), cx),
         Kind::Mount { device, directory, file_system, options, remove } => {

@@ -531,7 +531,17 @@ pub fn require_no_writer(path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
     if device::is_foreign(path, cx) {
         return Ok(());
     }
+    cx.remember(|memory| memory.written = device::id_of(path));
     Err(cx.fault(Fault::Written, format_args!("{name} has {} open for writing", path.display())))
+}
+
+/// Rule V4: fails if the device on which a writer was found still has one. The resource's own search would miss that
+/// device once its name is gone.
+pub fn require_end_of_writer(cx: &Context<'_>) -> Result<(), Fault> {
+    let Some(path) = cx.memory().written.and_then(device::path_of) else { return Ok(()) };
+    require_no_writer(&path, cx)?;
+    cx.remember(|memory| memory.written = None);
+    Ok(())
 }
 
 /// Refuses an ext3 or ext4 whose mount would erase a journal that still has synced files.

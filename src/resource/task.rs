@@ -98,6 +98,8 @@ pub struct Memory {
     pub stop_interrupted: bool,
     /// The device of a mount that was started or found. Its name may vanish, or lead to another.
     pub device: Option<DeviceId>,
+    /// The device that a program had open for writing (rule V4). Its name may vanish too, or belong to another service.
+    pub written: Option<DeviceId>,
     /// The file system's own count of its errors, when it was last read.
     pub error_count: Option<u32>,
     /// The mounted ext4 is marked as having errors.

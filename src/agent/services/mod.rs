@@ -14,13 +14,14 @@ use rustix::process::Pid;
 use super::operator::event_log::EventLog;
 use super::workload::gate;
 use crate::base::limits::SERVICES_MAX;
+use crate::base::service::{Fault, Outcome};
 use crate::base::{DiskSet, NodeId, ServiceId};
 use crate::cluster::event::{Action, Event};
 use crate::cluster::services::Supervised;
 use crate::config::service::{Kind, Required, Service};
 use crate::config::{Cluster, defaults};
 use crate::resource::required;
-use crate::resource::task::Task;
+use crate::resource::task::{DeviceId, Memory, Task};
 use crate::resource::unit::{self, Unit};
 use deadline::Deadline;
 use runner::{Job, Runner};
@@ -38,6 +39,8 @@ pub struct Resources {
     reload_due: bool,
     /// quorate-services.service has started, so that a unit which is ordered before it can no longer delay it.
     has_booted: bool,
+    /// The device on which a writer was found last. A resource that inherits the finding has no memory of it.
+    last_written: Option<DeviceId>,
     /// See `Task::mounts_are_under_way`.
     pub mounts_are_under_way: bool,
 }
@@ -53,6 +56,7 @@ impl Resources {
             services,
             reload_due: false,
             has_booted: false,
+            last_written: None,
             mounts_are_under_way: false,
         });
         cluster.services.iter().for_each(|service| resources.define(service));
@@ -83,6 +87,7 @@ impl Resources {
             }
             if let Some(runner) = self.runners.iter_mut().find(|runner| runner.service == id) {
                 (runner.is_starting, runner.is_forgotten) = (supervised.is_starting, supervised.is_forgotten);
+                runner.written = supervised.written;
             }
         }
         self.reload_systemd();
@@ -172,6 +177,9 @@ impl Resources {
         self.runners.iter_mut().find_map(|runner| {
             let service = runner.service;
             let (op, outcome) = runner.collect(now_ms, &mut |line| event_log.note_output(now_ms, service, line))?;
+            if outcome == Outcome::Failed(Fault::Written) {
+                self.last_written = runner.memories.iter().find_map(|memory| memory.written);
+            }
             Some(Event::ResourceDone { op, outcome })
         })
     }
@@ -193,6 +201,8 @@ impl Resources {
             // A service that is stopped by an earlier definition may have positions of an earlier file.
             let listed = cluster.services.iter().find(|now| now.name == service.name).and_then(|now| now.disks);
             let is_listed = |at: usize| listed.is_none_or(|listed| listed.contains(at));
+            let memory = runner.memories[job.resource];
+            let written = memory.written.or(self.last_written).filter(|_| runner.written.contains(job.resource));
             Task {
                 op: job.op,
                 operation: job.operation,
@@ -204,7 +214,7 @@ impl Resources {
                 earlier_mount_points: earlier().filter_map(|kind| kind.mount_point()?.try_into().ok()).collect(),
                 requires_a_mount: earlier().any(|kind| matches!(kind, Kind::Requires(Required::Mount { .. }))),
                 mounts_are_under_way: self.mounts_are_under_way,
-                memory: runner.memories[job.resource],
+                memory: Memory { written, ..memory },
                 check: resource.check.clone(),
                 trust_stop: resource.trust_stop,
                 exclusive: resource.exclusive.unwrap_or_else(|| defaults::exclusive(&resource.kind)),

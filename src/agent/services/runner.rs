@@ -12,7 +12,7 @@ use super::deadline::Deadline;
 use super::write_test::WriteTest;
 use crate::base::limits::RESOURCES_MAX;
 use crate::base::service::{Fault, Operation, Outcome};
-use crate::base::{CRC32C, ServiceId};
+use crate::base::{CRC32C, ResourceSet, ServiceId};
 use crate::cluster::event::Op;
 use crate::config::service::{Kind, Resources};
 use crate::drv::os::program;
@@ -42,6 +42,7 @@ pub struct Runner {
     /// See `Supervised`.
     pub is_starting: bool,
     pub is_forgotten: bool,
+    pub written: ResourceSet,
     /// By resource: the socket that keeps a port from other users.
     ports: [Option<OwnedFd>; RESOURCES_MAX],
     /// By resource: the findings of its operations.

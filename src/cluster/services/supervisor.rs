@@ -24,6 +24,8 @@ pub(super) struct Supervisor {
     pub outdated_fault_ms: Option<u64>,
     /// How long that taint lasts.
     outdated_taint_ms: u64,
+    /// A program was writing to a device of such a service. This lasts until all services have their new definitions.
+    outdated_had_writer: bool,
     /// Since when this node has held services without a lease.
     unleased_since_ms: Option<u64>,
 }
@@ -99,7 +101,7 @@ impl Supervisor {
             return;
         }
         let has_ended = |instance: &Instance| is_outdated(instance, cx) && !instance.state().holds();
-        let had_writer = self.instances.iter().any(|instance| has_ended(instance) && instance.has_writer());
+        self.outdated_had_writer |= self.instances.iter().any(|instance| has_ended(instance) && instance.has_writer());
         let ended = || self.instances.iter().filter(|instance| has_ended(instance) && instance.is_tainted());
         let fault_ms = ended().map(Instance::fault_ms).fold(self.outdated_fault_ms, Option::max);
         let before_ms = self.outdated_fault_ms.map_or(0, |_| self.outdated_taint_ms);
@@ -123,12 +125,13 @@ impl Supervisor {
                 None => _ = self.instances.push(Instance::new(spec)),
             }
         }
-        if had_writer {
+        if self.outdated_had_writer {
             self.instances.iter_mut().for_each(Instance::inherit_writer);
         }
         self.release_gains(cx);
         if self.outdated(cx).next().is_none() {
             self.config_version = cx.view.config.version;
+            self.outdated_had_writer = false;
         }
     }
 

@@ -625,6 +625,23 @@ fn a_probe_tells_a_writer_of_the_device_from_a_reader() {
     });
 }
 
+/// udev removes the names of a disk that has failed, and the program's writes may succeed again later.
+#[test]
+fn a_writer_outlasts_the_name_of_its_device() {
+    isolated(|| {
+        let (mut rig, disk) = formatted("");
+        let program = Background::sleep(&format!("exec sleep 600 3<>{}", disk.path));
+        rig.expect(Probe, Failed(Written));
+        sh("rm /run/disk");
+        for dependent in [false, true] {
+            rig.task.dependent = dependent;
+            rig.expect(Probe, Failed(Written));
+        }
+        drop(program);
+        rig.expect(Probe, Done);
+    });
+}
+
 #[test]
 fn a_stop_names_the_repair_that_it_waits_for() {
     isolated(|| {

@@ -444,7 +444,10 @@ fn the_units_of_the_configuration_have_a_drop_in() {
         configure(&mut next, &with_units(["b.service", "c.service"]));
         let mut follow = |cluster: &Cluster| {
             let spec = &ServiceSpec::of(&cluster.services.iter().next().unwrap(), cluster);
-            resources.follow([Supervised { spec, is_starting: false, is_forgotten: false }].into_iter(), &next);
+            resources.follow(
+                [Supervised { spec, is_starting: false, is_forgotten: false, written: Default::default() }].into_iter(),
+                &next,
+            );
         };
         follow(&lab.cluster);
         assert_eq!(guarded(), [true, true, false], "the old services have not stopped yet");

@@ -76,6 +76,8 @@ pub struct Supervised<'a> {
     pub is_starting: bool,
     /// An operator has said that a script which cannot prove its stop is to be believed.
     pub is_forgotten: bool,
+    /// The resources whose probes must first look for the end of a writer that an earlier operation has found.
+    pub written: ResourceSet,
 }
 
 /// The failures of a service on this node.
@@ -257,7 +259,8 @@ impl Instance {
     }
 
     pub fn supervised(&self) -> Supervised<'_> {
-        Supervised { spec: &self.spec, is_starting: self.state == State::Starting, is_forgotten: self.is_forgotten }
+        let Instance { is_forgotten, written, .. } = *self;
+        Supervised { spec: &self.spec, is_starting: self.state == State::Starting, is_forgotten, written }
     }
 
     pub fn failed_start(&self) -> Option<FailedStart> {

@@ -350,11 +350,14 @@ impl Instance {
 }
 
 /// Rule V4: has the operation looked for a writer, and found none? A stop needs only a device that is not claimed, and
-/// most failures may come before the search.
+/// a failure may come before the search, unless the probe has got as far as to judge the resource.
 fn shows_no_writer(operation: Operation, outcome: Outcome) -> bool {
     match outcome {
         _ if operation == Operation::Stop => false,
-        Outcome::Failed(fault) => (operation, fault) == (Operation::Probe, Fault::Busy),
+        Outcome::Failed(Fault::Busy | Fault::NoDevice | Fault::NotInstalled | Fault::Misconfigured) => {
+            operation == Operation::Probe
+        }
+        Outcome::Failed(_) => false,
         _ => true,
     }
 }

@@ -1092,6 +1092,26 @@ pub(super) fn v4_repair_outlasts_a_new_name_of_its_service() {
     }
 }
 
+/// V4: as before, but the device goes to a service that the node is still stopping.
+pub(super) fn v4_repair_outlasts_a_merge_into_a_slow_service() {
+    let mut world = running(&[web(&[2, 3]), db(&[2, 3])]);
+    command(&mut world, Verb::Stop, 0);
+    wait(&mut world, 5 * S);
+    world.add_defect(Defect::Written, set(&[2]), MOUNT, 70 * S);
+    command(&mut world, Verb::Start, 0);
+    wait(&mut world, 10 * S);
+    world.add_defect(Defect::Slow, set(&[2]), DB_ADDRESS - 1, 10 * S);
+    world.shut_down(node(2));
+    reconfigure(&mut world, |settings| {
+        settings.services.pop();
+        settings.services[0].id = db(&[]).id;
+    });
+    wait(&mut world, 40 * S);
+    assert!(world.holders_of(MOUNT).is_empty());
+    wait(&mut world, 20 * S);
+    arrives(&mut world, 3);
+}
+
 /// V4: as before, and the change also renames a service that is slow to stop. No probe finds its resources.
 pub(super) fn v4_repair_makes_no_finding_of_an_outdated_service() {
     let mut world = running(&[web(&[2, 3]), db(&[2, 3])]);

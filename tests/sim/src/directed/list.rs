@@ -496,6 +496,7 @@ macro_rules! each_directed_scenario {
             v4_repair_outlasts_an_obstacle_of_its_node,
             v4_repair_keeps_the_owner_from_trying_again,
             v4_repair_outlasts_a_request,
+            v4_repair_outlasts_a_merge_into_a_slow_service,
             v4_repair_makes_no_finding_of_an_outdated_service,
             v4_repair_outlasts_a_new_name_of_its_service,
             v4_repair_on_the_owner_resets_no_node,
