@@ -202,7 +202,8 @@ impl Resources {
             let listed = cluster.services.iter().find(|now| now.name == service.name).and_then(|now| now.disks);
             let is_listed = |at: usize| listed.is_none_or(|listed| listed.contains(at));
             let memory = runner.memories[job.resource];
-            let written = memory.written.or(self.last_written).filter(|_| runner.written.contains(job.resource));
+            let has_writer = runner.written.contains(job.resource);
+            let written = if has_writer { memory.written.or(self.last_written) } else { None };
             Task {
                 op: job.op,
                 operation: job.operation,

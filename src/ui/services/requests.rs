@@ -142,7 +142,9 @@ pub fn consequences(command: &ServiceCommand, snapshot: &Snapshot<'_>, f: &mut F
     if request.force && !holders.is_empty() {
         write!(f, " DANGER: if it cannot be stopped, {from} will be reset, with everything else that runs there.")?;
     }
-    if let Some(node) = request.node.filter(|_| request.verb == Verb::Move) {
+    if request.verb == Verb::Move
+        && let Some(node) = request.node
+    {
         for other in rows(snapshot).filter(|other| other.loses_last_place_to(&row, node)) {
             let (other, node) = (other.name(), snapshot.name(node));
             write!(
