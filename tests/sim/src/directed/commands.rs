@@ -979,11 +979,11 @@ pub(super) fn v4_repair_keeps_every_node_from_starting() {
     reach(&mut world, "the service runs", |world| !world.answering(ADDRESS).is_empty());
 }
 
-/// V4: the repair goes on while its node has lost the disk, or has stopped its services, and ends meanwhile.
-pub(super) fn v4_repair_outlasts_an_obstacle_of_its_node() {
+/// A repair on node 2 has a minute to go, and that node has just got an obstacle: one world for each kind.
+fn repairs_beside_an_obstacle() -> [World; 2] {
     let obstacles: [fn(&mut World); 2] =
         [|world| world.shut_down(node(2)), |world| world.add_defect(Defect::RootFails, set(&[2]), MOUNT, FOREVER)];
-    for begin in obstacles {
+    obstacles.map(|begin| {
         let mut world = running(&[web(&[2, 3])]);
         command(&mut world, Verb::Stop, 0);
         wait(&mut world, 5 * S);
@@ -991,6 +991,13 @@ pub(super) fn v4_repair_outlasts_an_obstacle_of_its_node() {
         command(&mut world, Verb::Start, 0);
         wait(&mut world, 10 * S);
         begin(&mut world);
+        world
+    })
+}
+
+/// V4: the repair goes on while its node has lost the disk, or has stopped its services, and ends meanwhile.
+pub(super) fn v4_repair_outlasts_an_obstacle_of_its_node() {
+    for mut world in repairs_beside_an_obstacle() {
         let mut hung = world.clone();
         wait(&mut world, 50 * S);
         assert!(world.holders_of(MOUNT).is_empty());
@@ -1073,16 +1080,7 @@ pub(super) fn v4_repair_keeps_its_node_from_leaving() {
 
 /// V4: a change gives the device to another service while the node of the repair does not probe by itself.
 pub(super) fn v4_repair_outlasts_a_new_name_of_its_service() {
-    let obstacles: [fn(&mut World); 2] =
-        [|world| world.shut_down(node(2)), |world| world.add_defect(Defect::RootFails, set(&[2]), MOUNT, FOREVER)];
-    for begin in obstacles {
-        let mut world = running(&[web(&[2, 3])]);
-        command(&mut world, Verb::Stop, 0);
-        wait(&mut world, 5 * S);
-        world.add_defect(Defect::Written, set(&[2]), MOUNT, 70 * S);
-        command(&mut world, Verb::Start, 0);
-        wait(&mut world, 10 * S);
-        begin(&mut world);
+    for mut world in repairs_beside_an_obstacle() {
         wait(&mut world, S);
         reconfigure(&mut world, |settings| settings.services[0].id = db(&[]).id);
         wait(&mut world, 40 * S);
