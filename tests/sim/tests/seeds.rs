@@ -159,6 +159,13 @@ fn a_register_is_overdue_while_its_answer_is_unread() {
     holds(Options::draw(93059127));
 }
 
+/// A node that has seen the target empty becomes the coordinator, just after a tool has replaced the key of a member.
+/// Its view orders that member to register again. No node had fenced the member.
+#[test]
+fn a_key_that_a_tool_has_replaced_is_removed_from_outside() {
+    holds(Options::draw(24110011));
+}
+
 /// Two nodes boot from old images, which give them a quorum of their own. One is also in a view of the third node.
 #[test]
 fn the_acknowledgement_of_a_later_view_counts_for_an_earlier_one() {

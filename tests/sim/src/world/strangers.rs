@@ -90,7 +90,12 @@ impl World {
     /// `sg_persist` on this machine with another cluster's key, which replaces the node's own registration.
     pub(super) fn register_over(&mut self, node: usize, disk: usize) {
         let nexus = self.nexus_of(node, disk);
+        let replaced = self.disks[disk].target.key_of(nexus);
         let _ = self.tool(disk, nexus, PrCommand::Register { key: FOREIGN_KEY, aptpl: self.options.target_persists });
+        // If no other path has the key, every reader sees what a PREEMPT by the outside initiator would have left.
+        if let Some(gone) = replaced.filter(|key| !self.keys(disk).contains(key)) {
+            self.checker.preempted_from_outside(disk as u8, gone);
+        }
         self.log(|| format!("   disk {disk}: the path of n{} is registered under a foreign key", node + 1));
     }
 
