@@ -75,7 +75,7 @@ impl DelegatedMount<'_> {
 impl Resource for DelegatedMount<'_> {
     fn probe(&self, cx: &Context<'_>) -> Result<Outcome, Fault> {
         if let Some(path) = self.device(cx).filter(|path| mounts_of(path).is_empty()) {
-            mount::require_no_writer(&path, cx)?;
+            mount::require_no_writes(&path, cx)?;
         }
         let Some(path) = self.kept_device(cx) else { return self.mounter.probe(cx) };
         // The name of a device may vanish while it is mounted.
@@ -149,7 +149,7 @@ fn mounts_of(path: &Path) -> Vec<Mounted> {
 }
 
 /// udev's link for a source that names a label or a UUID. Any other source is returned as it is.
-fn path_of_source(source: &str) -> String {
+pub fn path_of_source(source: &str) -> String {
     const TAGS: [(&str, &str); 6] = [
         ("UUID=", "uuid"),
         ("-U", "uuid"),

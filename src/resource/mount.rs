@@ -15,7 +15,7 @@ use super::ext4::Superblock;
 use super::io_errors::{self, Witness};
 use super::mmp::Mmp;
 use super::task::DiskWork;
-use super::{device, file_system, lvm, mount_point, users};
+use super::{delegated, device, file_system, lvm, mount_point, users};
 use crate::base::service::{Fault, Outcome};
 use crate::config::service::Kind;
 use crate::drv::mount::{self, MountTable, fstab};
@@ -381,9 +381,11 @@ impl Resource for Mount<'_> {
             None if cx.task.dependent => Ok(Outcome::Done),
             None => Err(Fault::NoDevice),
             // The writer comes first, because that answer needs no working disk.
-            Some(path) => match require_no_writer(&path, cx).map(|()| self.inspect(&path, cx))? {
+            Some(path) => match require_no_writes(&path, cx).map(|()| self.inspect(&path, cx))? {
                 Err(_) if device::held(cx).is_some() && !is_free(&path) => Ok(Outcome::Found),
                 Err(Fault::Busy) if is_mounted_out_of_sight(&path) => found(&path),
+                // An errno could also be that of a probe that has never run, and would not end the finding of a writer.
+                Err(Fault::Errno(errno)) if matches!(errno.into(), libc::EIO | libc::ENXIO) => Err(Fault::Io),
                 result => result.map(|_| Outcome::Done),
             },
         }
@@ -535,13 +537,41 @@ pub fn require_no_writer(path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
     Err(cx.fault(Fault::Written, format_args!("{name} has {} open for writing", path.display())))
 }
 
+/// Rule V4, for a probe: like `require_no_writer`, and then waits until the writes of programs that have ended are on
+/// the disk. dd leaves them in the cache. Only the last close writes them back, and the agent keeps its disks open.
+pub fn require_no_writes(path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
+    require_no_writer(path, cx)?;
+    // On a mounted device this would sync a whole file system, which the probe reports in any case.
+    if device::held(cx).is_some() || device::is_foreign(path, cx) || is_mounted_out_of_sight(path) {
+        return Ok(());
+    }
+    // Unlike fsync(2), this needs no answer from the disk if nothing is cached. A write that fails is not repeated.
+    if let Ok(device) = File::open(path) {
+        let _ = cx.on_disk(DiskWork::WriteBack, || sys::drop_block_cache(device.as_fd()));
+    }
+    Ok(())
+}
+
 /// Rule V4: fails if the device on which a writer was found still has one. The resource's own search would miss that
 /// device once its name is gone.
 pub fn require_end_of_writer(cx: &Context<'_>) -> Result<(), Fault> {
-    let Some(path) = cx.memory().written.and_then(device::path_of) else { return Ok(()) };
-    require_no_writer(&path, cx)?;
+    // A finding of another resource stands in only for a device whose name leads nowhere.
+    let inherited = || {
+        let found_on = cx.task.inherited_writer?;
+        named_device(&cx.task.kind).or_else(|| device::path_of(found_on))
+    };
+    let Some(path) = cx.memory().written.and_then(device::path_of).or_else(inherited) else { return Ok(()) };
+    require_no_writes(&path, cx)?;
     cx.remember(|memory| memory.written = None);
     Ok(())
+}
+
+/// The device that a `mount` or the agent Filesystem names, if it exists.
+fn named_device(kind: &Kind) -> Option<PathBuf> {
+    match kind {
+        Kind::Mount { device, .. } => device::find(device),
+        _ => device::find(&delegated::path_of_source(kind.file_system_parameter("device")?)),
+    }
 }
 
 /// Refuses an ext3 or ext4 whose mount would erase a journal that still has synced files.

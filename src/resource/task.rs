@@ -47,6 +47,8 @@ pub struct Task {
     pub mounts_are_under_way: bool,
     /// The findings of earlier operations.
     pub memory: Memory,
+    /// The device on which another resource has found a writer, if this one has inherited that finding (rule V4).
+    pub inherited_writer: Option<DeviceId>,
     /// See `Resource::check`.
     pub check: Option<CheckCommand>,
     /// See `Resource::trust_stop`.
@@ -98,7 +100,7 @@ pub struct Memory {
     pub stop_interrupted: bool,
     /// The device of a mount that was started or found. Its name may vanish, or lead to another.
     pub device: Option<DeviceId>,
-    /// The device that a program had open for writing (rule V4). Its name may vanish too, or belong to another service.
+    /// The device that a program had open for writing (rule V4). Its name may vanish too.
     pub written: Option<DeviceId>,
     /// The file system's own count of its errors, when it was last read.
     pub error_count: Option<u32>,
@@ -131,7 +133,7 @@ pub struct Memory {
 pub enum DiskWork {
     /// A mount, in which the kernel may replay a journal.
     Replay,
-    /// A file system without users writes its data back.
+    /// A file system without users writes its data back. In a probe: the device writes back what a program has left.
     WriteBack,
 }
 

@@ -178,7 +178,7 @@ impl Resources {
             let service = runner.service;
             let (op, outcome) = runner.collect(now_ms, &mut |line| event_log.note_output(now_ms, service, line))?;
             if outcome == Outcome::Failed(Fault::Written) {
-                self.last_written = runner.memories.iter().find_map(|memory| memory.written);
+                self.last_written = runner.memories.iter().find_map(|memory| memory.written).or(self.last_written);
             }
             Some(Event::ResourceDone { op, outcome })
         })
@@ -203,7 +203,8 @@ impl Resources {
             let is_listed = |at: usize| listed.is_none_or(|listed| listed.contains(at));
             let memory = runner.memories[job.resource];
             let has_writer = runner.written.contains(job.resource);
-            let written = if has_writer { memory.written.or(self.last_written) } else { None };
+            let (written, inherited_writer) =
+                if has_writer { (memory.written, self.last_written) } else { (None, None) };
             Task {
                 op: job.op,
                 operation: job.operation,
@@ -216,6 +217,7 @@ impl Resources {
                 requires_a_mount: earlier().any(|kind| matches!(kind, Kind::Requires(Required::Mount { .. }))),
                 mounts_are_under_way: self.mounts_are_under_way,
                 memory: Memory { written, ..memory },
+                inherited_writer,
                 check: resource.check.clone(),
                 trust_stop: resource.trust_stop,
                 exclusive: resource.exclusive.unwrap_or_else(|| defaults::exclusive(&resource.kind)),

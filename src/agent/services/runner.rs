@@ -174,6 +174,10 @@ impl Runner {
             Ok(Some(Outcome::Failed(Fault::NoLink))) if !job.monitors_link => Outcome::Done,
             Ok(Some(outcome)) => outcome,
             Ok(None) if now_ms < job.deadline.at_ms() => return None,
+            // Rule V4: the writes of a program that has ended are still on their way.
+            Ok(None) if job.operation == Operation::Probe && memory.disk_work.is_some() => {
+                Outcome::Failed(Fault::Written)
+            }
             Ok(None) => Outcome::Failed(Fault::TimedOut),
             Err(errno) => Outcome::Failed(Fault::Errno(errno.raw_os_error() as u8)),
         };
@@ -257,6 +261,21 @@ impl Runner {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_probe_that_times_out_in_a_write_back_has_found_a_writer() {
+        use crate::resource::task::DiskWork::WriteBack;
+        for (operation, disk_work, fault) in [
+            (Operation::Probe, Some(WriteBack), Fault::Written),
+            (Operation::Probe, None, Fault::TimedOut),
+            (Operation::Stop, Some(WriteBack), Fault::TimedOut),
+        ] {
+            let mut runner = Runner::default();
+            runner.submit(Job { op: 1, resource: 0, operation, monitors_link: true, deadline: Deadline::new(0, 100) });
+            runner.memories[0].disk_work = disk_work;
+            assert_eq!(runner.collect(100, &mut |_| {}), Some((1, Outcome::Failed(fault))));
+        }
+    }
 
     #[test]
     fn a_lack_of_processes_is_no_result_before_the_deadline() {

@@ -62,6 +62,16 @@ fn damage(disk: &Disk) {
     wait_until("the error is counted", || read(&format!("{dir}/errors_count")) != before);
 }
 
+/// This fault tells the agent that the probe has searched for a writer, which an errno would not.
+#[test]
+fn a_probe_of_a_device_that_cannot_be_read_reports_an_io_error() {
+    isolated(|| {
+        let (rig, _disk) = formatted("ext4");
+        sh("xfs_io -x -c shutdown /run/san");
+        assert!(rig.expect(Probe, Failed(Io)).starts_with("cannot read /run/disk"));
+    });
+}
+
 #[test]
 fn a_failed_commit_fails_the_check_and_is_reported_by_the_stop() {
     isolated(|| {

@@ -354,9 +354,8 @@ impl Instance {
 fn shows_no_writer(operation: Operation, outcome: Outcome) -> bool {
     match outcome {
         _ if operation == Operation::Stop => false,
-        Outcome::Failed(Fault::Busy | Fault::NoDevice | Fault::NotInstalled | Fault::Misconfigured) => {
-            operation == Operation::Probe
-        }
+        Outcome::Failed(Fault::Io | Fault::NoDevice | Fault::NotFenced) => operation == Operation::Probe,
+        Outcome::Failed(Fault::Busy | Fault::NotInstalled | Fault::Misconfigured) => operation == Operation::Probe,
         Outcome::Failed(_) => false,
         _ => true,
     }

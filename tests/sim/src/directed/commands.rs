@@ -980,9 +980,12 @@ pub(super) fn v4_repair_keeps_every_node_from_starting() {
 }
 
 /// A repair on node 2 has a minute to go, and that node has just got an obstacle: one world for each kind.
-fn repairs_beside_an_obstacle() -> [World; 2] {
-    let obstacles: [fn(&mut World); 2] =
-        [|world| world.shut_down(node(2)), |world| world.add_defect(Defect::RootFails, set(&[2]), MOUNT, FOREVER)];
+fn repairs_beside_an_obstacle() -> [World; 3] {
+    let obstacles: [fn(&mut World); 3] = [
+        |world| world.shut_down(node(2)),
+        |world| world.add_defect(Defect::RootFails, set(&[2]), MOUNT, FOREVER),
+        |world| world.fail_disk(node(2), 0),
+    ];
     obstacles.map(|begin| {
         let mut world = running(&[web(&[2, 3])]);
         command(&mut world, Verb::Stop, 0);

@@ -254,6 +254,11 @@ impl World {
         self.disks[disk].busy_until = until;
     }
 
+    /// Lets all of the node's commands to the data disk fail, as on a multipath map without a path.
+    pub fn fail_disk(&mut self, node: NodeId, disk: usize) {
+        self.disks[disk].paths[node.index()].errors = 1_000_000;
+    }
+
     /// Unmaps the data disk for all nodes until this time; 0 ends it.
     pub fn unmap_disk(&mut self, disk: usize, until: Micros) {
         self.disks[disk].unmapped_until = until;

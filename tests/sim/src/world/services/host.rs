@@ -306,7 +306,7 @@ impl World {
             (Operation::Probe | Operation::Start, Outcome::Failed(Fault::Written)) => {
                 host.writers_told.entry(resource).or_default().push(self.now);
             }
-            (Operation::Probe, Outcome::Failed(_)) => {}
+            (Operation::Probe, Outcome::Failed(fault)) if fault != Fault::Io => {}
             (Operation::Probe, _) => _ = host.writers_told.remove(&resource),
             _ => {}
         }
@@ -367,6 +367,7 @@ impl World {
         let (disk, dead_stop) = (&self.disks[index], self.options.dead_stop);
         let path = &disk.paths[node];
         let is_dead = !endpoint && (path.unplugged || path.hung_until > self.now);
+        let fails_all = disk.unmapped_until > self.now || path.errors == 1_000_000;
         let is_daemon = job.resource % 4 == 2;
         let is_mounted = held.is_some_and(|held| held.works);
         let is_forgotten = || is_daemon && self.supervised(node, job).is_some_and(|it| it.is_forgotten);
@@ -397,7 +398,8 @@ impl World {
             // The initiator queues commands while it has no session.
             Start | Check | Stop if is_dead => return None,
             Stop if self.has_writes_of(node, job.resource) => return None,
-            Start | Check if !endpoint && (disk.unmapped_until > self.now || path.errors == 1_000_000) => EIO,
+            Probe if is_mount(job.resource) && fails_all => Fault::Io,
+            Start | Check if !endpoint && fails_all => EIO,
             Start if !endpoint && !disk.target.lets_write(self.nexus_of(node, index)) => EIO,
             Check if !held.is_some_and(|held| held.works) || (endpoint && !self.has_lease(node)) => Fault::NotRunning,
             Probe if has(Defect::Warns(Probe)) => return Some(Outcome::Warning(Fault::TooSmall)),
