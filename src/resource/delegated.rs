@@ -75,7 +75,7 @@ impl DelegatedMount<'_> {
 impl Resource for DelegatedMount<'_> {
     fn probe(&self, cx: &Context<'_>) -> Result<Outcome, Fault> {
         if let Some(path) = self.device(cx).filter(|path| mounts_of(path).is_empty()) {
-            mount::require_no_writes(&path, cx)?;
+            mount::require_no_writer_and_flush(&path, cx)?;
         }
         let Some(path) = self.kept_device(cx) else { return self.mounter.probe(cx) };
         // The name of a device may vanish while it is mounted.

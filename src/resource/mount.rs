@@ -15,6 +15,7 @@ use super::ext4::Superblock;
 use super::io_errors::{self, Witness};
 use super::mmp::Mmp;
 use super::task::DiskWork;
+use super::unit::Unit;
 use super::{delegated, device, file_system, lvm, mount_point, users};
 use crate::base::service::{Fault, Outcome};
 use crate::config::service::Kind;
@@ -381,7 +382,7 @@ impl Resource for Mount<'_> {
             None if cx.task.dependent => Ok(Outcome::Done),
             None => Err(Fault::NoDevice),
             // The writer comes first, because that answer needs no working disk.
-            Some(path) => match require_no_writes(&path, cx).map(|()| self.inspect(&path, cx))? {
+            Some(path) => match require_no_writer_and_flush(&path, cx).map(|()| self.inspect(&path, cx))? {
                 Err(_) if device::held(cx).is_some() && !is_free(&path) => Ok(Outcome::Found),
                 Err(Fault::Busy) if is_mounted_out_of_sight(&path) => found(&path),
                 // An errno could also be that of a probe that has never run, and would not end the finding of a writer.
@@ -539,7 +540,7 @@ pub fn require_no_writer(path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
 
 /// Rule V4, for a probe: like `require_no_writer`, and then waits until the writes of programs that have ended are on
 /// the disk. dd leaves them in the cache. Only the last close writes them back, and the agent keeps its disks open.
-pub fn require_no_writes(path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
+pub fn require_no_writer_and_flush(path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
     require_no_writer(path, cx)?;
     // On a mounted device this would sync a whole file system, which the probe reports in any case.
     if device::held(cx).is_some() || device::is_foreign(path, cx) || is_mounted_out_of_sight(path) {
@@ -557,20 +558,21 @@ pub fn require_no_writes(path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
 pub fn require_end_of_writer(cx: &Context<'_>) -> Result<(), Fault> {
     // A finding of another resource stands in only for a device whose name leads nowhere.
     let inherited = || {
-        let found_on = cx.task.inherited_writer?;
-        named_device(&cx.task.kind).or_else(|| device::path_of(found_on))
+        let found_on = cx.task.last_written?;
+        named_device(cx).or_else(|| device::path_of(found_on))
     };
     let Some(path) = cx.memory().written.and_then(device::path_of).or_else(inherited) else { return Ok(()) };
-    require_no_writes(&path, cx)?;
+    require_no_writer_and_flush(&path, cx)?;
     cx.remember(|memory| memory.written = None);
     Ok(())
 }
 
-/// The device that a `mount` or the agent Filesystem names, if it exists.
-fn named_device(kind: &Kind) -> Option<PathBuf> {
-    match kind {
+/// The device that a `mount`, a mount unit or the agent Filesystem names, if it exists.
+fn named_device(cx: &Context<'_>) -> Option<PathBuf> {
+    match &cx.task.kind {
         Kind::Mount { device, .. } => device::find(device),
-        _ => device::find(&delegated::path_of_source(kind.file_system_parameter("device")?)),
+        Kind::Unit(name) => device::find(&delegated::path_of_source(&Unit(name).mount_source(cx).ok()??)),
+        kind => device::find(&delegated::path_of_source(kind.file_system_parameter("device")?)),
     }
 }
 
@@ -585,6 +587,10 @@ pub fn require_kept_journal(superblock: &Superblock, path: &Path, name: &str, cx
 
 /// True if the device is mounted in another mount namespace, or still in use after `umount -l`.
 pub fn is_mounted_out_of_sight(path: &Path) -> bool {
+    // Rule S9: any user can make the search through the namespaces take minutes, which must not delay a failover.
+    if is_free(path) {
+        return false;
+    }
     let is_listed = |dir: &&str| path.file_name().is_some_and(|name| Path::new(dir).join(name).exists());
     ["/sys/fs/ext4", "/sys/fs/xfs"].iter().any(is_listed)
         || device::number(path).is_some_and(|number| users::in_other_namespace(&number).is_some())

@@ -47,8 +47,8 @@ pub struct Task {
     pub mounts_are_under_way: bool,
     /// The findings of earlier operations.
     pub memory: Memory,
-    /// The device on which another resource has found a writer, if this one has inherited that finding (rule V4).
-    pub inherited_writer: Option<DeviceId>,
+    /// The device on which this node has last found a writer. Set if the resource has such a finding (rule V4).
+    pub last_written: Option<DeviceId>,
     /// See `Resource::check`.
     pub check: Option<CheckCommand>,
     /// See `Resource::trust_stop`.

@@ -203,8 +203,7 @@ impl Resources {
             let is_listed = |at: usize| listed.is_none_or(|listed| listed.contains(at));
             let memory = runner.memories[job.resource];
             let has_writer = runner.written.contains(job.resource);
-            let (written, inherited_writer) =
-                if has_writer { (memory.written, self.last_written) } else { (None, None) };
+            let (written, last_written) = if has_writer { (memory.written, self.last_written) } else { (None, None) };
             Task {
                 op: job.op,
                 operation: job.operation,
@@ -217,7 +216,7 @@ impl Resources {
                 requires_a_mount: earlier().any(|kind| matches!(kind, Kind::Requires(Required::Mount { .. }))),
                 mounts_are_under_way: self.mounts_are_under_way,
                 memory: Memory { written, ..memory },
-                inherited_writer,
+                last_written,
                 check: resource.check.clone(),
                 trust_stop: resource.trust_stop,
                 exclusive: resource.exclusive.unwrap_or_else(|| defaults::exclusive(&resource.kind)),

@@ -185,6 +185,9 @@ impl Runner {
         let text: &[u8] = match (self.begun, child) {
             (None, _) => b"an earlier operation was killed, but still hangs in the kernel",
             (_, None) => b"cannot start a process for the operation",
+            _ if reported == Ok(None) && outcome == Outcome::Failed(Fault::Written) => {
+                b"the writes of a program that has ended are still on their way to the disk"
+            }
             _ if reported.is_err() => b"the process for the operation has ended without a result",
             (_, Some(child)) => child.text(&mut buffer),
         };

@@ -675,9 +675,12 @@ fn an_inherited_writer_counts_unless_the_name_leads_to_another_device() {
         let other = Disk::new("/run/other");
         sh(&format!("mkfs.ext4 -q {}", other.path));
         let (mut mount, mut agent) = (mount_of(&other, ""), file_system_agent(&other, "/mnt", ""));
-        for rig in [&mut mount, &mut agent] {
+        sh("mkdir -p /run/systemd/system");
+        script("/usr/local/sbin/systemctl", "printf 'LoadState=loaded\\nActiveState=inactive\\nWhat=/run/disk\\n'");
+        let mut unit = Rig::new(Kind::Unit(text("mnt.mount")));
+        for rig in [&mut mount, &mut agent, &mut unit] {
             rig.task.data.push(text(&repaired.path)).unwrap();
-            rig.task.inherited_writer = old.memory.get().written;
+            rig.task.last_written = old.memory.get().written;
             rig.expect(Probe, Done);
         }
         sh("rm /run/disk");

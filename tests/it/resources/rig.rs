@@ -164,7 +164,7 @@ impl Rig {
             limit_ms: 0,
             exclusive: false,
             is_forgotten: false,
-            inherited_writer: None,
+            last_written: None,
             tests_writes: false,
             disks: quorate::base::DiskSet::ALL,
             lease_ms: boottime_ms() + u64::from(LONG_MS),
