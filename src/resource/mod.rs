@@ -14,6 +14,7 @@ mod endpoint;
 mod ext4;
 mod file_system;
 mod io_errors;
+mod known_writer;
 mod lvm;
 mod mmp;
 mod mount;
@@ -52,7 +53,7 @@ pub fn serve() -> bool {
     rustix::process::umask(Mode::WGRP | Mode::WOTH);
     let cx = &Context::new(&task);
     if task.operation == Operation::Probe
-        && let Err(fault) = mount::require_end_of_writer(cx)
+        && let Err(fault) = known_writer::require_end_of_writer(cx)
     {
         cx.report(task.op, Err(fault));
         return true;

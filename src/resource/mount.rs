@@ -15,8 +15,7 @@ use super::ext4::Superblock;
 use super::io_errors::{self, Witness};
 use super::mmp::Mmp;
 use super::task::DiskWork;
-use super::unit::Unit;
-use super::{delegated, device, file_system, lvm, mount_point, users};
+use super::{device, file_system, lvm, mount_point, users};
 use crate::base::service::{Fault, Outcome};
 use crate::config::service::Kind;
 use crate::drv::mount::{self, MountTable, fstab};
@@ -551,29 +550,6 @@ pub fn require_no_writer_and_flush(path: &Path, cx: &Context<'_>) -> Result<(), 
         let _ = cx.on_disk(DiskWork::WriteBack, || sys::drop_block_cache(device.as_fd()));
     }
     Ok(())
-}
-
-/// Rule V4: fails if the device on which a writer was found still has one. The resource's own search would miss that
-/// device once its name is gone.
-pub fn require_end_of_writer(cx: &Context<'_>) -> Result<(), Fault> {
-    // A finding of another resource stands in only for a device whose name leads nowhere.
-    let inherited = || {
-        let found_on = cx.task.last_written?;
-        named_device(cx).or_else(|| device::path_of(found_on))
-    };
-    let Some(path) = cx.memory().written.and_then(device::path_of).or_else(inherited) else { return Ok(()) };
-    require_no_writer_and_flush(&path, cx)?;
-    cx.remember(|memory| memory.written = None);
-    Ok(())
-}
-
-/// The device that a `mount`, a mount unit or the agent Filesystem names, if it exists.
-fn named_device(cx: &Context<'_>) -> Option<PathBuf> {
-    match &cx.task.kind {
-        Kind::Mount { device, .. } => device::find(device),
-        Kind::Unit(name) => device::find(&delegated::path_of_source(&Unit(name).mount_source(cx).ok()??)),
-        kind => device::find(&delegated::path_of_source(kind.file_system_parameter("device")?)),
-    }
 }
 
 /// Refuses an ext3 or ext4 whose mount would erase a journal that still has synced files.
