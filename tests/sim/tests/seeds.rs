@@ -153,6 +153,13 @@ fn a_boot_allows_the_reset_of_an_owner_without_its_disk() {
     assert!(report.violation.is_none(), "{report}");
 }
 
+/// The owner of a stranded service is kept for a second service, until that service's rival is stopped.
+#[test]
+fn a_stop_allows_the_reset_of_an_owner_without_its_disk() {
+    let report = play_as_drawn(Options::draw_for_accident(26700941, Accident::Command));
+    assert!(report.violation.is_none(), "{report}");
+}
+
 /// A REGISTER takes 4.5 s of its 5, and a pause that is too short to be noticed takes the rest.
 #[test]
 fn a_register_is_overdue_while_its_answer_is_unread() {

@@ -151,11 +151,15 @@ impl World {
         if matches!(command, Command::Boot(_)) && fault.is_of_network() {
             preview.names_a_fence = self.has_settled_its_split() && !control.has_settled_its_split();
         }
-        // Likewise, a member without its disk may have been kept for its vote, or because its service had no heir.
+        // Likewise, a member without its disk may have been kept for its vote.
         if matches!(command, Command::Boot(_)) && fault == Lasting::DiskDead {
+            preview.names_a_fence = control.has_a_blocking_member() && !self.has_a_blocking_member();
+        }
+        // Rule V7: such a member is also kept while one of its services has no heir. If the command provides one, the
+        // reset is the only way to give a stranded service its disk again.
+        if fault == Lasting::DiskDead {
             let is_back = |index| !control.serves_with_its_disks(index) && self.serves_with_its_disks(index);
-            let is_unblocked = control.has_a_blocking_member() && !self.has_a_blocking_member();
-            preview.names_a_fence = is_unblocked || (0..self.settings.services.len()).any(is_back);
+            preview.names_a_fence |= (0..self.settings.services.len()).any(is_back);
         }
         if let Some(harm) = self.harm_beside(&control, preview).or(paged) {
             self.checker.fail("HARM", self.now, format!("{harm}, after {command:?} beside {fault:?}"));
