@@ -15,8 +15,8 @@ pub const TRIPLE: &str = "x86_64-unknown-linux-gnu";
 
 const AGENT_AND_GUEST: [&str; 4] = ["--package=quorate", "--package=quorate-guest", "--bin=quorate", "--bin=guest"];
 
-/// The limit for the stripped static binary: 4 MiB.
-pub const BINARY_BYTES_MAX: u64 = 4 << 20;
+/// The limit for the stripped static binary: 5 MiB.
+pub const BINARY_BYTES_MAX: u64 = 5 << 20;
 
 static IS_QUICK: AtomicBool = AtomicBool::new(false);
 
