@@ -82,7 +82,7 @@ pub fn rhcs(head: &[u8]) -> Option<Rhcs> {
         created_s: be64(data, 8)?,
         host: text(data.get(16..144)?),
         label: text(data.get(144..264)?),
-        sector_bytes: Some(sector_bytes).filter(|_| be32(data, 4) == Some(RHCS_HEADER_VERSION_2)),
+        sector_bytes: (be32(data, 4) == Some(RHCS_HEADER_VERSION_2)).then_some(sector_bytes),
     })
 }
 

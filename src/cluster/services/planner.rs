@@ -135,15 +135,10 @@ impl Planner {
     /// Rule V7: a service that has been stranded for long enough, and the node that has to be evicted for it.
     fn due_fault_reset(&mut self, overview: &Overview<'_>, cx: &Context<'_>) -> Option<OwnRequest> {
         let mut due = None;
-        for service in 0..cx.specs.len() {
+        for (service, since_ms) in self.stranded_since_ms[..cx.specs.len()].iter_mut().enumerate() {
             let helps = |node: &NodeId| overview.is_stranded(service, *node) && overview.kept(service, *node).is_none();
             let node = cx.resettable.iter().find(helps);
-            let has_waited = has_lasted(
-                &mut self.stranded_since_ms[service],
-                node.is_some(),
-                u64::from(cx.timing.max_disk_stall_ms),
-                cx,
-            );
+            let has_waited = has_lasted(since_ms, node.is_some(), u64::from(cx.timing.max_disk_stall_ms), cx);
             // A start on working disks gets its time: it may be the recovery of a database.
             let is_starting = |node: NodeId| {
                 let report = overview.report(service, node);

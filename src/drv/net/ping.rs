@@ -142,7 +142,7 @@ fn is_reply(form: Form, packet: &[u8], token: Token) -> bool {
 
 /// The internet checksum (RFC 1071) of a whole number of 16-bit words.
 pub(super) fn checksum(bytes: &[u8]) -> u16 {
-    let words = bytes.chunks_exact(2).map(|word| u32::from(u16::from_be_bytes([word[0], word[1]])));
+    let words = bytes.as_chunks().0.iter().map(|word| u32::from(u16::from_be_bytes(*word)));
     let sum: u32 = words.sum();
     let folded = (sum & 0xffff) + (sum >> 16);
     !(((folded & 0xffff) + (folded >> 16)) as u16)

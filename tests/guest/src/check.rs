@@ -63,9 +63,8 @@ impl Report {
         // The current run of each node. Earlier runs must not write any more.
         let mut present: BTreeMap<u8, u64> = BTreeMap::new();
         let mut counters: BTreeMap<Writer, u64> = BTreeMap::new();
-        let mut blocks = bytes.chunks_exact(RECORD_BYTES);
-        for (place, block) in blocks.by_ref().enumerate() {
-            let block = block.try_into().expect("chunks have this length");
+        let (blocks, rest) = bytes.as_chunks::<RECORD_BYTES>();
+        for (place, block) in blocks.iter().enumerate() {
             let record = match Record::decode(block) {
                 Ok(record) => record,
                 Err(error) => {
@@ -97,8 +96,8 @@ impl Report {
             }
             counters.insert(writer, counter.max(before));
         }
-        if !blocks.remainder().is_empty() {
-            self.odd(format!("{name}: ends with {} bytes of a record", blocks.remainder().len()));
+        if !rest.is_empty() {
+            self.odd(format!("{name}: ends with {} bytes of a record", rest.len()));
         }
         for (writer, counter) in counters {
             let highest = self.writers.entry(writer).or_default();

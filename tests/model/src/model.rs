@@ -187,10 +187,7 @@ impl Model {
     /// Adds all successors of a state. Returns true if a bound of the model prevented a step.
     pub fn successors(&self, proposals: &mut Proposals, state: &State, out: &mut Vec<Next>) -> bool {
         let mut steps = Steps { model: self, proposals, s: state, out, bounded: false };
-        for node in 0..self.nodes {
-            if state.nodes[node].incarnation == 0 {
-                continue;
-            }
+        for node in (0..self.nodes).filter(|node| state.nodes[*node].incarnation != 0) {
             steps.register_steps(node);
             steps.qdisk_steps(node);
             steps.same_lun_steps(node);

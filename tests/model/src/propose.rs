@@ -31,8 +31,8 @@ impl Steps<'_> {
         for peer in (0..self.model.nodes).filter(|peer| members & 1 << peer != 0) {
             incarnations[peer] = incarnations[peer].max(incarnations_now[peer]);
         }
-        for disk in 0..self.model.disks {
-            for (peer, key) in self.s.disks[disk].keys.into_iter().enumerate().filter(|(_, key)| *key != 0) {
+        for disk in &self.s.disks[..self.model.disks] {
+            for (peer, key) in disk.keys.into_iter().enumerate().filter(|(_, key)| *key != 0) {
                 let member = members & 1 << peer != 0;
                 if !(member && key == incarnations_now[peer]) {
                     victims |= 1 << peer;

@@ -78,7 +78,7 @@ impl Area {
     /// The stored configurations by version. Their signatures are not checked.
     pub fn kept(&self, cluster: ClusterId) -> Vec<ConfigStamp> {
         let heads = self.records.get(UNITS * RECORD_BYTES..).filter(|_| self.holds_units()).unwrap_or_default();
-        let named = heads.chunks_exact(RECORD_BYTES).map(|head| config_area::named(first_record(head), cluster));
+        let named = heads.as_chunks().0.iter().map(|head| config_area::named(head, cluster));
         let mut kept: Vec<ConfigStamp> = named.filter_map(Result::ok).collect();
         sort_short(&mut kept, |config| (config.version, config.digest));
         kept.dedup();

@@ -119,8 +119,10 @@ impl Shown {
             }
             Kind::Sbd(_) => {
                 let sectors: Vec<&[u8]> = records.chunks(foreign::SBD_SECTOR_BYTES).skip(1).collect();
-                let slots = sectors.chunks_exact(2).zip(0u8..);
-                Detail::Sbd(slots.filter_map(|(two, slot)| foreign::sbd_slot(slot, two[0], two[1])).collect())
+                let slots = sectors.as_chunks().0.iter().zip(0u8..);
+                Detail::Sbd(
+                    slots.filter_map(|([first, second], slot)| foreign::sbd_slot(slot, first, second)).collect(),
+                )
             }
             Kind::Quorate(header) => {
                 let kept = watch.latest.kept(header.cluster);

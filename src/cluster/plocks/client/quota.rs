@@ -103,7 +103,8 @@ impl<M: Memory> Quota<M> {
             Admission::Refused(Limit::Pool)
         } else {
             let (is_new, wanted) = (self.wanted.is_none(), needed + self.step());
-            Admission::Waits(Some(*self.wanted.get_or_insert(wanted)).filter(|_| is_new))
+            self.wanted.get_or_insert(wanted);
+            Admission::Waits(is_new.then_some(wanted))
         }
     }
 

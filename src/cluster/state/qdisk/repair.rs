@@ -68,7 +68,7 @@ impl Qdisk {
         }
         self.damage.logged_unrecoverable = lost;
         let since_ms = self.damage.header_since_ms.unwrap_or(cx.now_ms);
-        self.damage.header_since_ms = Some(since_ms).filter(|_| image.header_damaged);
+        self.damage.header_since_ms = image.header_damaged.then_some(since_ms);
         let is_damaged = |node: &NodeId| {
             let read = image.slots[node.index()].valid().map(|slot| (slot.incarnation, slot.sequence));
             let is_older = |known: &Slot| read < Some((known.incarnation, known.sequence));

@@ -96,7 +96,8 @@ impl World {
 
     /// T2: any one record, of a running node or of one that is off.
     fn sector_is_forged(&mut self, members: &mut NodeSet) {
-        let owner = Some(self.one_of(self.settings.nodes)).filter(|_| self.rng.below(4) != 0);
+        let node = self.one_of(self.settings.nodes);
+        let owner = (self.rng.below(4) != 0).then_some(node);
         let (record, bits) = (self.rng.below(2) as u8, self.rng.bits());
         self.maybe_lose_one(members);
         self.maybe_restart_all(*members, |world| world.forge_record(owner, record, bits));

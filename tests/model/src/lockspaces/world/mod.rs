@@ -249,8 +249,8 @@ impl World {
 
     fn view_of(&self, members: &[usize], leader: usize) -> View {
         let mut incarnations = Incarnations::NONE;
-        for node in 0..self.nodes.len() {
-            incarnations.raise(id(node), Incarnation(self.nodes[node].incarnation));
+        for (index, node) in self.nodes.iter().enumerate() {
+            incarnations.raise(id(index), Incarnation(node.incarnation));
         }
         let number = self.views.len() as u64 + 1;
         let term =

@@ -239,7 +239,9 @@ mod tests {
     fn every_kind_is_drawn_before_any_comes_again() {
         let mut deck = Deck::new(Dice::new(1));
         let rounds: Vec<Vec<Fault>> = (0..200).map(|_| deck.draw(2)).collect();
-        for kinds in rounds.iter().flatten().map(|fault| fault.kind).collect::<Vec<_>>().chunks_exact(KINDS.len()) {
+        for kinds in
+            rounds.iter().flatten().map(|fault| fault.kind).collect::<Vec<_>>().as_chunks::<{ KINDS.len() }>().0
+        {
             assert!(KINDS.iter().all(|kind| kinds.contains(kind)), "{kinds:?}");
         }
         for kind in KINDS {
