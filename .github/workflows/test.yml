@@ -17,7 +17,7 @@ jobs:
     timeout-minutes: 90
     # The tests need root on Debian, with mounts and namespaces of their own.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged
     steps:
       - uses: actions/checkout@v4
@@ -29,7 +29,7 @@ jobs:
   nightly:
     if: github.event_name == 'schedule'
     runs-on: ubuntu-latest
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v4
       - run: cargo xtask test book deny
