@@ -177,7 +177,7 @@ fn run(agent: impl FnOnce(AgentCommand) -> ExitCode) -> ExitCode {
 /// Replaces the former name of a command.
 fn with_present_names<'a>(args: &[&'a str]) -> Vec<&'a str> {
     match *args {
-        ["rolling", ref rest @ ..] => [&["cluster"], rest].concat(),
+        ["rolling"] | ["rolling", "restart" | "reboot" | "--help", ..] => [&["cluster"], &args[1..]].concat(),
         ["help", ref rest @ ..] if !rest.is_empty() => [with_present_names(rest), vec!["--help"]].concat(),
         [old, ref rest @ ..] if let Some(alias) = words::of_old(old) => [&[alias.noun, alias.verb], rest].concat(),
         _ => args.to_vec(),
@@ -293,7 +293,14 @@ pub fn unknown_command(args: &[&str]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{is_boot, unknown_command};
+    use super::{is_boot, parse, unknown_command};
+
+    #[test]
+    fn rolling_only_restarts_and_reboots() {
+        for (verb, is_known) in [("restart", true), ("reboot", true), ("destroy", false), ("stop", false)] {
+            assert_eq!(parse(&["rolling", verb]).is_ok(), is_known, "{verb}");
+        }
+    }
 
     #[test]
     fn an_unknown_command_gets_a_suggestion() {

@@ -139,14 +139,6 @@ pub fn decode(bytes: &[u8]) -> Result<Cluster, BlobError> {
     Ok(cluster)
 }
 
-/// The name of the cluster in a blob of quorate 0.1, whose first field it is. `None` for any other bytes.
-pub fn cluster_name_in_format_1(bytes: &[u8]) -> Option<&str> {
-    if !bytes.strip_prefix(&MAGIC)?.starts_with(&1u16.to_le_bytes()) {
-        return None;
-    }
-    postcard::from_bytes(bytes.get(HEAD..)?).ok()
-}
-
 /// Checks the configuration, and that the nodes are sorted.
 fn accept(cluster: &Cluster) -> Result<(), BlobError> {
     if !cluster.services.is_well_formed() {

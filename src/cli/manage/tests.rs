@@ -95,6 +95,12 @@ fn follows_on_all(plan: &Plan, later: &str, earlier: &str) {
     assert!(before.commands.len() == 2 && before.commands.iter().all(|it| it.1.contains(earlier)), "{before:?}");
 }
 
+/// The fact of a survey that reports one service with these members.
+fn services(members: &str) -> String {
+    let usual = r#""state":"","failback":false,"strays":[],"tainted":[],"warned":[],"obstacles":[]"#;
+    format!(r#"services {{"drained":[],"outdated":[],"services":[{{{members},{usual}}}]}}"#)
+}
+
 #[test]
 fn no_disk_joins_a_group_if_any_node_objects() {
     let plan = world(0, "", "").create("/archive", &[1]).unwrap();
@@ -301,8 +307,8 @@ fn a_holder_in_the_kernel_is_named_unless_something_ends_it() {
     let service = |resource: &str| format!("[[service]]\nname = 'nfs'\nresource = [{{ {resource} }}]");
     stop(export, &service("kind = 'unit', unit = 'nfs-server.service'")).unwrap();
     let beside_script = |owner: &str| {
-        let report = format!(r#"{{"services":[{{"name":"nfs","owner":"{owner}","enabled":true,"frozen":false}}]}}"#);
-        stop(&format!("{export}; services {report}"), &service("kind = 'agent', agent = 'heartbeat:exportfs'"))
+        let report = services(&format!(r#""name":"nfs","owner":"{owner}","enabled":true,"frozen":false"#));
+        stop(&format!("{export}; {report}"), &service("kind = 'agent', agent = 'heartbeat:exportfs'"))
     };
     beside_script("n2").unwrap();
     refused(beside_script("n1"), "an NFS export");
@@ -311,7 +317,7 @@ fn a_holder_in_the_kernel_is_named_unless_something_ends_it() {
 #[test]
 fn a_check_stops_the_service_whose_unit_needs_the_mount() {
     let service = "[[service]]\nname = 'db'\nresource = [{ kind = 'unit', unit = 'db.service' }]";
-    let report = r#"services {"services":[{"name":"db","enabled":true,"frozen":false}]}"#;
+    let report = services(r#""name":"db","enabled":true,"frozen":false"#);
     for (facts, stops) in
         [("dependent /storage db.service active", true), ("dependent /storage a.service active", false)]
     {
@@ -330,7 +336,7 @@ fn the_only_node_of_a_service_is_not_removed() {
 
 #[test]
 fn a_stop_without_a_working_quorum_disk_says_what_it_forgets() {
-    let report = r#"services {"services":[{"name":"db","enabled":false,"frozen":false}]}"#;
+    let report = services(r#""name":"db","enabled":false,"frozen":false"#);
     for (state, warns) in [("offline", true), ("online", false)] {
         let nodes = format!(r#"nodes {{"nodes":[{{"id":0,"name":"qdisk","state":"{state}"}}]}}"#);
         let (world, mut plan) = (world(0, &format!("{report}; {nodes}"), ""), Plan::default());
@@ -343,7 +349,7 @@ fn a_stop_without_a_working_quorum_disk_says_what_it_forgets() {
 fn nothing_stops_a_frozen_service() {
     let service = "[[service]]\nname = 'db'\nresource = [{ kind = 'requires', directory = '/storage' }]";
     let db = |frozen: bool| {
-        let report = format!(r#"services {{"services":[{{"name":"db","enabled":true,"frozen":{frozen}}}]}}"#);
+        let report = services(&format!(r#""name":"db","enabled":true,"frozen":{frozen}"#));
         world(0, &report, service)
     };
     for plan in [db(true).check(Fsck::Read), db(true).with(cluster::pause)] {
@@ -366,7 +372,7 @@ fn no_node_leaves_before_all_have_unmounted_and_the_reservations_outlast_them() 
     refused(world(0, "foreign-keys data2", "").with(cluster::destroy), "data2 has another cluster's reservation key");
     let half_done = world(0, "-volume-group; volume-group shared 1000000000", "").with(cluster::destroy).unwrap();
     assert!(find(&half_done, "--setautoactivation n").is_some() && find(&half_done, "--lock-type").is_none());
-    let newer = r#"agent {"cluster":"shop","active":{"version":2,"digest":0}}"#;
+    let newer = r#"agent {"cluster":"shop","restart_due":false,"active":{"version":2,"digest":0}}"#;
     refused(world(1, newer, "").with(cluster::destroy), "change of the configuration is not complete");
     refused(world(1, "-active", "").with(cluster::pause), "n2 cannot unmount");
 }

@@ -203,14 +203,7 @@ pub(in crate::cli) fn ownership(machines: &[Survey], cluster: Option<&Cluster>, 
             plan.refuse(format!("The agent of {name} does not answer. Reset that machine, or switch it off."));
             continue;
         }
-        if machine.has("agent") && machine.cluster_of_0_1().is_some() {
-            plan.refuse(format!(
-                "{name} still runs quorate 0.1. Follow \"Upgrade from 0.1\" in \
-                 /usr/share/doc/quorate/guide/maintenance.md."
-            ));
-            continue;
-        }
-        let stored = installed.as_ref().map(|theirs| theirs.name.as_str()).or(machine.cluster_of_0_1());
+        let stored = installed.as_ref().map(|theirs| theirs.name.as_str());
         if machine.has("agent") != running.is_some() || machine.config.is_empty() != stored.is_none() {
             plan.refuse(format!(
                 "Cannot tell which cluster {name} belongs to. See `quorate status` and `quorate config show` there. If \

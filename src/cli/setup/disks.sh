@@ -31,7 +31,6 @@ contents() {
 		kind=blank
 	elif [ "$($read bs=4k count=1 | head -c 4)" = QRTE ]; then
 		kind=qdisk
-		fact "qdisk-format $1" $($read bs=4k count=1 | od -An -j4 -N1 -tu1)
 		label=$($read bs=4k count=1 | head -c 80 | tail -c 32 | tr -cd '!-~')
 	fi
 	fact "volume $1 $3 ${kind:-unknown} $label"

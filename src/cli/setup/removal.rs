@@ -34,13 +34,6 @@ pub(super) fn check(
     source: &Source,
     plan: &mut Plan,
 ) -> Vec<String> {
-    if machines.iter().any(|machine| machine.cluster_of_0_1().is_some()) {
-        plan.warn(
-            "Setup cannot read which nodes the cluster had with quorate 0.1. If you have deleted a node from the file, \
-             continue only if its machine is off for good."
-                .to_owned(),
-        );
-    }
     let mut idle = Vec::new();
     let Some(before) = machines.iter().filter_map(Survey::installed).max_by_key(|it| it.version) else { return idle };
     for node in change::removed(&before, next) {

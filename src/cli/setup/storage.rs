@@ -233,12 +233,7 @@ impl Storage<'_> {
     fn has_used(&self, machine: &Survey, device: &str) -> bool {
         let mounts = self.choices.gfs2.as_ref().is_none_or(|directory| !machine.about("fstab", directory).is_empty());
         let is_on_it = |data: &str| data == device || lun_of(data).0 == device;
-        let used = match machine.installed() {
-            Some(installed) => is_on_it(&installed.data[0].device),
-            // This version cannot read which disk that configuration names.
-            None => machine.cluster_of_0_1().is_some() && self.choices.data.first().is_some_and(|data| is_on_it(data)),
-        };
-        mounts && used
+        mounts && machine.installed().is_some_and(|installed| is_on_it(&installed.data[0].device))
     }
 
     fn check_writable(&self, device: &str, volume: Volume<'_>, bytes_min: u64) -> Result<(), String> {
@@ -280,13 +275,6 @@ impl Storage<'_> {
                 Action::Format(Format::Qdisk),
                 format!("quorate qdisk format --config {SOURCE} --adopt --yes"),
             );
-        } else if self.machines[0].about_volume("qdisk-format", device) == "1" {
-            // A node of 0.1 that was forgotten would count its votes, and no other node would.
-            return Err(format!(
-                "{} is a quorum disk of quorate 0.1. When no node runs, format it on the node that has left last: \
-                 `quorate qdisk format --config {SOURCE} --force --adopt`.",
-                self.title(device)
-            ));
         }
         Ok(())
     }

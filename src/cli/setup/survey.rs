@@ -99,11 +99,6 @@ impl Survey {
         blob::decode(&self.config).ok().map(Box::new)
     }
 
-    /// The name of its cluster, if its compiled configuration is still that of quorate 0.1.
-    pub(in crate::cli) fn cluster_of_0_1(&self) -> Option<&str> {
-        blob::cluster_name_in_format_1(&self.config).filter(|name| is_plain(name))
-    }
-
     /// The configuration of the running agent, if one has answered.
     pub(in crate::cli) fn running(&self) -> Option<ConfigStatus> {
         serde_json::from_str(self.one("agent")).ok()

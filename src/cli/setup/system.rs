@@ -135,8 +135,6 @@ fn check_card(machine: &Survey, node: &Node, network: usize, plan: &mut Plan) {
         }
         return;
     };
-    // The address of an agent of 0.1 is still there, and this version cannot read that configuration.
-    let was_own = was_own || machine.cluster_of_0_1().is_some();
     let is_given = |(card, mac): &(&str, &str)| {
         *card == given || mac::parse(given).is_some_and(|own| mac::parse(mac) == Some(own))
     };

@@ -5,7 +5,7 @@ use std::string::String;
 use std::vec::Vec;
 
 use super::findings::Findings;
-use super::names::{Meant, Value, general, is_within, keys, misfit, parent, removed, unknown};
+use super::names::{Meant, Value, general, is_within, keys, misfit, parent, unknown};
 use crate::config::keys::{Key, Takes};
 
 /// A value and its key path.
@@ -54,10 +54,7 @@ impl Entries {
                 }
             }
             (None, Some(key)) => (misfit(key, &entry.value, element), Vec::new()),
-            (None, None) => match removed(name, &entry.value) {
-                Some(what) => (Some(what.into()), Vec::new()),
-                None => self.guess(&entry, findings),
-            },
+            (None, None) => self.guess(&entry, findings),
         };
         // A forgotten header misplaces all keys below it, and is one mistake.
         let is_reported = headless.iter().any(|table| self.headless.contains(table));

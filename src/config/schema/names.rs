@@ -121,27 +121,6 @@ pub(super) fn example(key: &Key) -> String {
     }
 }
 
-/// The error message for a key that an earlier version had. Its user relies on a protection that is gone, and has to
-/// learn what takes its place.
-pub(super) fn removed(name: &str, value: &Value) -> Option<&'static str> {
-    match (name, value) {
-        ("fencing.method", Value::Text(method)) if method == "reservations" => {
-            Some("this setting no longer exists, because quorate always fences by reservations; remove the line")
-        }
-        ("fencing.method" | "fencing.watchdog_timeout_s" | "fencing.watchdog_margin_ms", _) => Some(
-            "fencing by watchdog no longer exists, so disks without persistent reservations cannot be used; remove \
-             the line. Test the data disks with `quorate disk test`. If a hypervisor's disks have no reservations, \
-             use iSCSI from inside the guests",
-        ),
-        ("service.outside", _) => Some(
-            "this setting no longer exists, because a fence protects only the data disks; remove the line. If the \
-             service has effects elsewhere and must never run twice, give the service a single entry in `nodes`. \
-             Change that entry only when the old machine is off",
-        ),
-        _ => None,
-    }
-}
-
 /// The likely intention behind an unknown key.
 pub(super) enum Meant<'a> {
     /// This key of the same table.

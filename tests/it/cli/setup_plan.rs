@@ -74,7 +74,8 @@ impl World {
                 let answer = std::fs::read_to_string("tests/data/golden/config-status.json").unwrap();
                 let mut answer: serde_json::Value = serde_json::from_str(&answer).unwrap();
                 *answer.pointer_mut("/active/digest").unwrap() = digest.into();
-                let answer = serde_json::json!({ "cluster": answer["cluster"], "active": answer["active"] });
+                let (cluster, active) = (&answer["cluster"], &answer["active"]);
+                let answer = serde_json::json!({ "cluster": cluster, "active": active, "restart_due": false });
                 self.change(&format!("* +agent {answer}"));
                 self.change_all(
                     "* +gate {\"gate_open\":\"1/1.1\"}; * +gate-was-open; * +busy sdb /storage; * \
@@ -86,10 +87,6 @@ impl World {
                 let (old, new) = edit.split_once(" -> ").unwrap();
                 let file = self.file.as_mut().filter(|file| file.contains(old)).expect(old);
                 *file = file.replacen(old, &new.replace("\\n", "\n"), 1);
-            }
-            ("of-0.1", name) => {
-                let config = [b"QRTC\x01\0\0\0\0\0\0\0", &[name.len() as u8][..], name.as_bytes()].concat();
-                self.change_all(&format!("* -config; * +config {}", hex(&config)));
             }
             ("no-file", _) => self.file = None,
             ("off", _) => drop(self.machines.pop()),

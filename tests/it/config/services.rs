@@ -1,10 +1,12 @@
 //! Services in the configuration: their encoding, their limits, warnings, and the preview of a change. The refusals are
 //! in `tables/config.txt`.
 
+use quorate::api::report::Services;
 use quorate::base::limits::{ALL_RESOURCES_MAX, BLOB_BYTES_MAX, NODES_MAX, SERVICES_MAX};
 use quorate::cli::config::{differences, missing_resources, preview, warnings};
 use quorate::config::schema::text;
 use quorate::config::{Cluster, blob, show};
+use serde_json::json;
 
 use crate::agent::apply::apply;
 use crate::config::commands::{quorate, write};
@@ -205,13 +207,25 @@ fn likely_mistakes_get_a_warning() {
     }
 }
 
+/// A report of services, in which the members that `json` leaves out show nothing special.
+fn completed(json: &str) -> Services {
+    let mut report: serde_json::Value = serde_json::from_str(json).unwrap();
+    for service in report["services"].as_array_mut().unwrap() {
+        let mut whole =
+            json!({"state": "", "failback": false, "strays": [], "tainted": [], "warned": [], "obstacles": []});
+        whole.as_object_mut().unwrap().append(service.as_object_mut().unwrap());
+        *service = whole;
+    }
+    serde_json::from_value(json!({"drained": [], "outdated": [], "services": report["services"]})).unwrap()
+}
+
 #[test]
 fn the_preview_names_every_start_stop_and_move() {
     let json = r#"{"services":[{"name":"a","owner":"my-vm1","enabled":true,"frozen":false},
         {"name":"b","owner":"my-vm1","enabled":true,"frozen":false,"moved_to":null}]}"#;
     let reported = |second: &str, json: &str| {
         let with = |second: &str| cluster(&(service("a", 1, "") + second));
-        preview(&with(&service("b", 2, "")), &with(second), &serde_json::from_str(json).unwrap()).join(" ")
+        preview(&with(&service("b", 2, "")), &with(second), &completed(json)).join(" ")
     };
     let frozen = json.replace("false", "true");
     let moved = json.replace("null", "\"my-vm1\"");
@@ -261,7 +275,7 @@ fn a_resource_that_this_machine_lacks_is_named() {
             ("kind = 'requires', directory = '/typo'", "my-vm1 has no file system on /typo."),
         ] {
             let next = format!("[[service]]\nname = 'a'\nresource = [{{ {keys} }}, {{ kind = 'port', port = 1 }}]");
-            let (present, nodes) = (serde_json::from_str(present).unwrap(), serde_json::from_str(nodes).unwrap());
+            let (present, nodes) = (completed(present), serde_json::from_str(nodes).unwrap());
             let named = missing_resources(&cluster(&service("a", 1, "")), &cluster(&next), &present, &nodes).concat();
             assert_eq!(named.split_once("again: ").unwrap_or_default().1, want, "{keys}");
         }

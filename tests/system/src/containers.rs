@@ -1,7 +1,6 @@
 //! Scenarios in containers with real systemd.
 
 use anyhow::{Context, Result, ensure};
-use quorate::config::blob;
 use quorate_lab::config::Config;
 use quorate_lab::containers::Containers;
 use quorate_lab::machines::{BOOT_WITHIN, Machines};
@@ -23,11 +22,6 @@ address = "10.0.0.50/24"
 kind = "unit"
 unit = "apache2.service"
 "#;
-
-/// Only the version is a pretence: the package asks the installed program, and that asks the real agent.
-const UPGRADE_FROM_0_1: &str = r#"
-printf '#!/bin/sh\n[ $1 != version ] || exec echo quorate 0.1.0\nexec /usr/sbin/quorate "$@"' |
-    install -D /dev/stdin /opt/old/quorate && PATH=/opt/old:$PATH dpkg --install /quorate.deb"#;
 
 /// The acceptance run.
 pub fn acceptance() -> Result<()> {
@@ -106,19 +100,6 @@ pub fn package() -> Result<()> {
         story.step("a node that has left stops without an error", |_| {
             nodes.shell(2, "quorate leave --now --yes && while quorate view; [ $? != 3 ]; do sleep 0.1; done")?;
             nodes.shell(2, "/usr/lib/quorate/stop").map(drop)
-        })?;
-        story.step("an upgrade is refused while an agent of 0.1 runs, and passes when it has left", |story| {
-            story.saw(
-                nodes.shell(
-                    3,
-                    &format!("! ({UPGRADE_FROM_0_1}) 2>/run/said && grep -A4 'version 0.1 runs' /run/said"),
-                )?,
-            );
-            let set_format =
-                |number| format!(r"printf '\{number}' | dd of=/etc/quorate/config bs=1 seek=4 conv=notrunc");
-            nodes.shell(2, &set_format(1))?;
-            story.saw(nodes.shell(2, UPGRADE_FROM_0_1)?);
-            nodes.shell(2, &set_format(blob::VERSION)).map(drop)
         })?;
         story.step("a damaged configuration gets into no initramfs", |story| {
             nodes.shell(2, "/usr/lib/quorate/refresh-initramfs && truncate --size -1 /etc/quorate/config")?;

@@ -78,7 +78,6 @@ const IN_VMS: &[(&str, Tier, &str)] = &[
     ("vm::setup-on-debian-12", Subject, "setup --suite bookworm"),
     ("vm::iscsi-target", Subject, "iscsi-target"),
     ("vm::upkeep", Subject, "upkeep"),
-    ("vm::from-0-1", Subject, "from-0-1"),
     ("vm::setup-mistakes", Subject, "setup-mistakes --suite bookworm"),
     ("vm::web-server", Subject, "web-server --suite bookworm"),
     ("vm::web-server-on-gfs2", Subject, "web-server-on-gfs2 --suite bookworm"),

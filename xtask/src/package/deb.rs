@@ -172,6 +172,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_an_upgrade_from_0_1_is_refused() {
+        let preinst = paths::workspace().join("dist/debian/DEBIAN/preinst");
+        for (installed, is_accepted) in [("0.1.0", false), ("0.2.0", true), ("0.10.0", true)] {
+            let script = format!("quorate() {{ echo quorate {installed}; }}; . \"$0\"");
+            let output = Command::new("sh").args(["-c", &script]).arg(&preinst).arg("upgrade").output().unwrap();
+            assert_eq!(output.status.success(), is_accepted, "{installed}");
+        }
+    }
+
+    #[test]
     fn the_package_is_complete_and_reproducible() {
         let dir = tempfile::tempdir().unwrap();
         let (binary, one, two) = (dir.path().join("b"), dir.path().join("1.deb"), dir.path().join("2.deb"));

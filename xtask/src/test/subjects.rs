@@ -70,8 +70,7 @@ pub const SUBJECTS: &[Subject] = &[
         name: "setup",
         paths: "src/cli/setup/ src/cli/remote tests/system/src/vm/setup/ tests/system/src/vm/setup/guest.rs \
                 docs/guide/quick-start.md",
-        tests: "vm::setup vm::iscsi-target vm::upkeep vm::formed vm::web-server vm::operations vm::kvm-hosts vm::nfs \
-                vm::from-0-1",
+        tests: "vm::setup vm::iscsi-target vm::upkeep vm::formed vm::web-server vm::operations vm::kvm-hosts vm::nfs",
     },
     Subject {
         name: "commands",

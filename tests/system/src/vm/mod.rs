@@ -208,12 +208,6 @@ pub const SCENARIOS: &[Scenario] = &[
         run: setup::upkeep::run,
     },
     Scenario {
-        name: "from-0-1",
-        what: "the upgrade of a cluster that 0.1.0 has made",
-        trials: Vec::new,
-        run: setup::from_0_1::run,
-    },
-    Scenario {
         name: "life",
         what: "from setup to destroy on two paths, with one command for each task",
         trials: Vec::new,

@@ -1,7 +1,6 @@
 //! Machines with stock Debian and one empty shared disk become a cluster, by the commands of the documentation.
 
 mod admin;
-pub mod from_0_1;
 pub mod guest;
 pub mod iscsi_target;
 pub mod mistakes;
@@ -83,17 +82,6 @@ fn run_on(
     let installed = story.step("build the package and a disk with Debian", |_| {
         into_disk(stock_debian(system, run, &files)?, &run.package()?, &files)
     })?;
-    run_installed(installed, disk, nodes, run, story, scenario)
-}
-
-fn run_installed(
-    installed: Installed,
-    disk: SharedDisk,
-    nodes: &[u8],
-    run: &Run,
-    story: &mut Story,
-    scenario: impl FnOnce(&mut Story, &mut Admin<'_>) -> Result<()>,
-) -> Result<()> {
     let installed = Some(installed);
     let options = LabOptions { board: BOARD.into(), data_bytes: DISK_BYTES, installed, ..run.options(MACHINES, None) };
     let mut lab = Lab::prepare(&LabOptions { own_initiator: disk != SharedDisk::Attached, ..options })?;
