@@ -55,6 +55,7 @@ impl Release {
         let root = paths::workspace();
         check_clean(root)?;
         if !self.candidate {
+            ensure!(!VERSION.ends_with("-dev"), "{VERSION} is a development version; --candidate builds that");
             check_evidence(root, &test::gates()?)
                 .context("the evidence is incomplete; --candidate builds without it")?;
             // Cargo does not link again when only the C library has changed.

@@ -14,3 +14,19 @@ fn version_of(cargo: &str) -> String {
 fn version() -> String {
     version_of(env!("CARGO_PKG_VERSION"))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn a_development_version_lies_between_two_releases() {
+        for (earlier, later) in [("0.2.0", "0.3.0-dev"), ("0.3.0-dev", "0.3.0")] {
+            let mut dpkg = Command::new("dpkg");
+            dpkg.args(["--compare-versions", &version_of(earlier), "lt", &version_of(later)]);
+            assert!(dpkg.status().unwrap().success(), "{earlier} {later}");
+        }
+    }
+}

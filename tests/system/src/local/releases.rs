@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use anyhow::Result;
 use fs_err as fs;
+use quorate_lab::acceptance;
 use quorate_lab::local::{Cluster, Options, Processes};
 use quorate_lab::story::Story;
 use quorate_lab::watch::Watch;
-use quorate_lab::acceptance;
 use xtask::{build, paths, process};
 
 /// The code of the last release: the commit that its page of evidence names.

@@ -89,11 +89,13 @@ reached() {
 	! grep -qE '^(Plan:|Installs)' /run/reached
 }
 
-# Makes /run/next.deb, which is the package with the second build, and with the next version.
+# Makes /run/next.deb, which is the package with the second build, and with a later version. Each digit
+# becomes a 9, so the binary keeps its length.
 next_package() {
 	dpkg-deb -R /opt/*.deb /run/next
 	cp /opt/second-build /run/next/usr/sbin/quorate
-	sed -i 's/0\.2\.0/0.2.1/g' /run/next/DEBIAN/control /run/next/usr/sbin/quorate
+	VERSION=$(quorate version | grep -o '[0-9][0-9.]*' | head -n 1) \
+		perl -pi -e 's/\Q$ENV{VERSION}\E/$& =~ y|0-9|9|r/ge' /run/next/DEBIAN/control /run/next/usr/sbin/quorate
 	dpkg-deb -Znone -b /run/next /run/next.deb
 }
 
