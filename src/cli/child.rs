@@ -31,10 +31,10 @@ pub struct ChildCommand {
     /// output; `run` PROGRAM ARGUMENT...; `resource`, which gets an operation from the agent; `on-data-disks` DEVICE,
     /// which succeeds if fencing covers the device; `has-no-keys` DEVICE, which exits with 1 if the disk has
     /// registrations; `names` nodes or services, for the shells' completion; `guard-units` CONFIG DIRECTORY and
-    /// `mount-units` DIRECTORY, for systemd's generator; `before-mount` DIRECTORY and `before-gfs2-mount` DIRECTORY
-    /// OPTIONS, which prints the options, for the helpers of mount(8); `unprotect-mount-points`, for the package's
-    /// removal; `forget-mounts`, and `own-keys` or `clear-keys` DEVICE CLUSTER-ID, for the end of a node or a cluster;
-    /// or `initiator` and `ports`, which get their commands from `check-disk` and `setup`
+    /// `mount-units` DIRECTORY, for systemd's generator; `before-mount` DIRECTORY and `before-gfs2-mount` DEVICE
+    /// DIRECTORY OPTIONS, which prints the options, for the helpers of mount(8); `unprotect-mount-points`, for the
+    /// package's removal; `forget-mounts`, and `own-keys` or `clear-keys` DEVICE CLUSTER-ID, for the end of a node or a
+    /// cluster; or `initiator` and `ports`, which get their commands from `check-disk` and `setup`
     #[argh(positional, greedy)]
     pub args: Vec<String>,
 }
@@ -72,9 +72,9 @@ impl ChildCommand {
                 fstab::before_mount(directory.as_ref());
                 return Exit::Ok;
             }
-            ["before-gfs2-mount", directory, options] => {
-                println!("{}", fstab::before_gfs2_mount(directory.as_ref(), options));
-                return Exit::Ok;
+            ["before-gfs2-mount", device, directory, options] => {
+                let options = fstab::before_gfs2_mount(device.as_ref(), directory.as_ref(), options);
+                return finish("quorate", options.map(|options| println!("{options}")).map(|()| Exit::Ok));
             }
             ["unprotect-mount-points"] => {
                 return exit_of("make the mount points writable again", fstab::unprotect_mount_points());

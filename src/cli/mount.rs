@@ -267,6 +267,7 @@ fn exit_of(fault: Fault) -> Exit {
         Fault::Kernel(libc::EPERM | libc::EACCES) | Fault::Directory(libc::EPERM | libc::EACCES) => Exit::Permission,
         Fault::Kernel(libc::ENODEV | libc::EBUSY | libc::EUNATCH | libc::ENOMEM) => Exit::No,
         Fault::Kernel(_) | Fault::Ambiguous | Fault::Local => Exit::Device,
+        Fault::LocalFlocks => Exit::Usage,
         Fault::Directory(_) | Fault::Occupied | Fault::Start(_) | Fault::Lost => Exit::No,
     }
 }

@@ -35,7 +35,7 @@ pub fn is_for_one_node(kind: &str, options: &str) -> bool {
 }
 
 /// Does this option make a gfs2 or an ocfs2 work without the DLM?
-fn is_without_dlm(option: &str) -> bool {
+pub fn is_without_dlm(option: &str) -> bool {
     option == "nocluster" || option.strip_prefix("lockproto=").is_some_and(|protocol| protocol != "lock_dlm")
 }
 

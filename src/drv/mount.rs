@@ -78,7 +78,12 @@ pub enum Fault {
     Lost,
     /// The OCFS2 was created for one node.
     Local,
+    /// The options of a cluster file system have [`LOCAL_FLOCKS`].
+    LocalFlocks,
 }
+
+/// The option of gfs2 and ocfs2 with which file locks hold on one node only.
+pub const LOCAL_FLOCKS: &str = "localflocks";
 
 /// Report size in bytes. This is less than PIPE_BUF, so reports are written atomically.
 pub const REPORT_BYTES: usize = 8;
@@ -99,6 +104,7 @@ impl Report {
                     Fault::Start(errno) => (5, errno),
                     Fault::Lost => (6, 0),
                     Fault::Local => (7, 0),
+                    Fault::LocalFlocks => (8, 0),
                 };
                 (4, fault, errno as u32)
             }
@@ -123,6 +129,7 @@ impl Report {
             (4, 5) => Report::Failed(Fault::Start(errno)),
             (4, 6) => Report::Failed(Fault::Lost),
             (4, 7) => Report::Failed(Fault::Local),
+            (4, 8) => Report::Failed(Fault::LocalFlocks),
             _ => return None,
         })
     }
@@ -130,6 +137,9 @@ impl Report {
 
 /// Waits for the device without a time limit, and mounts it. `emit` receives the progress.
 pub fn mount(wanted: &Wanted<'_>, now_ms: fn() -> u64, emit: &mut dyn FnMut(Report)) -> Report {
+    if matches!(wanted.kind, "gfs2" | "ocfs2") && wanted.options.split(',').any(|option| option == LOCAL_FLOCKS) {
+        return Report::Failed(Fault::LocalFlocks);
+    }
     emit(Report::WaitingForDevice);
     let device = match find(wanted.device) {
         Ok(device) => device,
@@ -448,6 +458,7 @@ mod tests {
             Fault::Start(11),
             Fault::Lost,
             Fault::Local,
+            Fault::LocalFlocks,
         ];
         let done = [true, false].map(|listed| Report::Done { took_ms: u32::MAX, listed });
         let reports = [Report::WaitingForDevice, Report::WaitingForKernel, done[0], done[1]];
@@ -455,7 +466,7 @@ mod tests {
             assert_eq!(Report::decode(report.encode()), Some(report));
         }
         assert_eq!(Report::decode([0; REPORT_BYTES]), None);
-        assert_eq!(Report::decode([4, 8, 0, 0, 0, 0, 0, 0]), None);
+        assert_eq!(Report::decode([4, 9, 0, 0, 0, 0, 0, 0]), None);
     }
 
     #[test]

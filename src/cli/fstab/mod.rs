@@ -1,6 +1,7 @@
 //! Makes every GFS2 and OCFS2 line of /etc/fstab safe, whatever its options. The file stays the administrator's.
 //! The package's generator and its helpers for mount(8) run this.
 
+mod locks;
 mod mount_points;
 mod units;
 mod untyped;
@@ -10,6 +11,7 @@ use std::process::Command;
 use std::{fs, io};
 
 use super::term::print_error;
+use crate::api::Failure;
 use crate::config::mount::{OCFS2, is_for_one_node, uses_dlm};
 use crate::drv::mount::fstab::{self, Line};
 use crate::drv::mount::gfs2;
@@ -56,13 +58,13 @@ pub fn before_mount(directory: &Path) -> bool {
     true
 }
 
-/// Prepares the mount of a GFS2, and returns its options.
-pub fn before_gfs2_mount(directory: &Path, options: &str) -> String {
+/// Prepares the mount of a GFS2, and returns its options. Fails if the mount must not be made.
+pub fn before_gfs2_mount(device: &Path, directory: &Path, options: &str) -> Result<String, Failure> {
+    let options = locks::shared(device, &gfs2::with_panic(options))?;
     if let Err(error) = untyped::remember_gfs2(directory) {
         print_error(format_args!("quorate: warning: cannot record the type of {}: {error}", directory.display()));
     }
-    let options = gfs2::with_panic(options);
-    if before_mount(directory) { gfs2::with_dlm(&options) } else { options }
+    Ok(if before_mount(directory) { gfs2::with_dlm(&options) } else { options })
 }
 
 /// Undoes [`before_mount`], for the removal of the package.

@@ -53,6 +53,7 @@ impl Display for Trouble<'_> {
             Fault::Local => {
                 f.write_str("this OCFS2 file system is for one node and takes no locks. Create one without -M local")
             }
+            Fault::LocalFlocks => f.write_str("localflocks would hide its file locks from the other nodes. Remove it"),
             Fault::Lost => f.write_str("the mount process was killed. See the kernel log for the reason"),
         }
     }

@@ -4,7 +4,11 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use quorate::drv::mount::{self, Fault, Report, Wanted};
+
+use crate::support::lab::Lab;
 use crate::support::namespace::inside;
+use crate::support::text::unwrapped;
 
 /// An empty /etc, no systemd that runs, and a disk for mount points on /srv.
 const MACHINE: &str = "mount -t tmpfs none /run; truncate -s 8M /run/disk; mkfs.ext4 -q /run/disk; \
@@ -94,8 +98,8 @@ fn a_listed_directory_takes_no_files_while_it_is_bare() {
     }
     sh("cd /srv; mkdir -p a/inner b bound own unlisted; chattr +i own
         printf '/dev/a /srv/%s gfs2\\n' a a/inner b own >/etc/fstab; echo /srv/a/x /srv/bound none bind >>/etc/fstab");
-    assert_eq!(child(&["before-gfs2-mount", "/srv/a/", "rw"]), "rw,errors=panic,lockproto=lock_dlm");
-    assert_eq!(child(&["before-gfs2-mount", "/srv/unlisted", "rw"]), "rw,errors=panic");
+    assert_eq!(child(&["before-gfs2-mount", "/dev/a", "/srv/a/", "rw"]), "rw,errors=panic,lockproto=lock_dlm");
+    assert_eq!(child(&["before-gfs2-mount", "/dev/a", "/srv/unlisted", "rw"]), "rw,errors=panic");
     assert_eq!(fs::read_to_string("/run/quorate/fstab").unwrap().lines().count(), 5, "the list follows an edit");
     assert!(!is_writable("/srv/bound"));
     for directory in ["/srv/a/inner", "/srv/b", "/srv/own"] {
@@ -126,9 +130,57 @@ fn a_line_without_a_type_is_watched_from_its_first_mount_on() {
         return;
     }
     sh("mkdir /etc/quorate /srv/a; ln -s a /srv/link; echo '/dev/a /srv/link auto defaults' >/etc/fstab");
-    child(&["before-gfs2-mount", "/srv/a", "rw"]);
+    child(&["before-gfs2-mount", "/dev/a", "/srv/a", "rw"]);
     sh("grep ' /srv/a gfs2 ' /run/quorate/fstab; sed -i s,/dev/a,/dev/local, /etc/fstab");
     assert!(!is_writable("/srv/a"));
     child(&["mount-units", "/run/early"]);
     sh("[ ! -s /run/quorate/fstab ]");
+}
+
+/// The package's helpers, with a mount(8) that only prints its arguments. /srv has the device of a data disk.
+#[test]
+fn a_data_disk_is_never_mounted_with_locks_for_one_node() {
+    if !inside(MACHINE) {
+        return;
+    }
+    let device = Command::new("findmnt").args(["-no", "SOURCE", "/srv"]).output().unwrap().stdout;
+    let device = std::str::from_utf8(&device).unwrap().trim();
+    let lab = Lab::new("local-locks", 1, |cluster| cluster.data[0].device = device.try_into().unwrap());
+    let binary = lab.copy_binary();
+    sh(&format!(
+        "mkdir /etc/quorate /run/sbin; cp {} /etc/quorate/config; cp {} dist/debian/root/usr/sbin/* /run/sbin
+         mount -t overlay none -o lowerdir=/run/sbin:/usr/sbin /usr/sbin; mount --bind /bin/echo /bin/mount",
+        lab.dir.join("config").display(),
+        binary.display()
+    ));
+    let mount = |user: &str, device: &str, options: &str| {
+        let mut helper = Command::new("setpriv");
+        let output = helper.args(["--reuid", user, "/usr/sbin/mount.gfs2", device, "/mnt", "-o", options]);
+        let output = output.output().unwrap();
+        let text = |bytes: &[u8]| unwrapped(&String::from_utf8_lossy(bytes));
+        if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+    };
+    for options in ["lockproto=lock_nolock", "ro,lockproto=lock_nolock", "localflocks,errors=panic"] {
+        assert!(mount("0", device, options).unwrap_err().contains("is on a data disk"), "{options}");
+        assert!(mount("1", device, options).unwrap_err().contains("only root"), "{options}");
+        assert!(mount("0", "/dev/null", options).unwrap().contains(options), "another disk is not ours");
+    }
+    // The superblock may name lock_nolock.
+    assert!(mount("0", device, "rw").unwrap().contains("rw,errors=panic,lockproto=lock_dlm"));
+    assert!(!mount("0", "/dev/null", "rw").unwrap().contains("lockproto"));
+
+    sh("echo damaged >/etc/quorate/config");
+    assert!(mount("0", device, "localflocks").unwrap_err().contains("may be on a data disk"));
+    assert!(mount("0", device, "rw").is_ok());
+    sh("rm /etc/quorate/config");
+    assert!(mount("0", device, "lockproto=lock_nolock").is_ok(), "a machine outside a cluster reads the data");
+}
+
+/// `[[mount]]`, `quorate mount` and the helper for OCFS2 all call mount(2) by this function.
+#[test]
+fn a_cluster_file_system_is_not_mounted_with_localflocks() {
+    for kind in ["gfs2", "ocfs2"] {
+        let wanted = Wanted { device: "/dev/null", directory: "/proc/absent", kind, options: "noatime,localflocks" };
+        assert_eq!(mount::mount(&wanted, || 0, &mut |_| ()), Report::Failed(Fault::LocalFlocks));
+    }
 }
