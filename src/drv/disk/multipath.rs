@@ -331,6 +331,14 @@ mod tests {
         fs::remove_dir_all(&root).unwrap();
     }
 
+    /// The section `overrides` outranks the defaults and the entries for a vendor (libmultipath/propsel.c).
+    #[test]
+    fn the_package_has_multipathd_check_a_path_that_returns() {
+        let text = fs::read_to_string(Path::new("dist/debian/root").join(PACKAGE_FILES[1])).unwrap();
+        let mut overrides = text.lines().skip_while(|line| *line != "overrides {").take_while(|line| *line != "}");
+        assert!(overrides.any(|line| line.trim() == "recheck_wwid yes"), "{text}");
+    }
+
     #[test]
     fn only_an_identifier_that_is_unique_and_no_path_names_a_disk() {
         assert_eq!(["naa.61", "eui.7", "t10.ATA", "naa./../x"].map(is_unique), [true, true, false, false]);
