@@ -20,7 +20,7 @@ impl Durations {
     /// Adds one duration.
     pub fn record(&mut self, us: u64) {
         // A duration of exactly 2^n us belongs to the bucket that ends there.
-        let bits = u64::BITS - us.saturating_sub(1).leading_zeros();
+        let bits = us.saturating_sub(1).bit_width();
         let bucket = (bits.saturating_sub(FIRST_BITS) as usize).min(BUCKETS - 1);
         self.counts[bucket] += 1;
         self.sum_us = self.sum_us.saturating_add(us);

@@ -80,10 +80,7 @@ impl NodeSet {
     pub fn iter(self) -> impl Iterator<Item = NodeId> + Clone {
         let mut rest = self.0;
         core::iter::from_fn(move || {
-            if rest == 0 {
-                return None;
-            }
-            let index = rest.trailing_zeros() as usize;
+            let index = rest.lowest_one()? as usize;
             rest &= rest - 1;
             NodeId::from_index(index)
         })

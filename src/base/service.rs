@@ -79,12 +79,12 @@ macro_rules! index_set {
 
             /// The lowest index.
             pub fn first(self) -> Option<usize> {
-                (!self.is_empty()).then_some(self.0.trailing_zeros() as usize)
+                self.0.lowest_one().map(|index| index as usize)
             }
 
             /// The highest index.
             pub fn last(self) -> Option<usize> {
-                self.0.checked_ilog2().map(|index| index as usize)
+                self.0.highest_one().map(|index| index as usize)
             }
 
             /// The indices, ascending.

@@ -134,7 +134,7 @@ pub fn decode(bytes: &[u8]) -> Result<Cluster, BlobError> {
     if CRC32C.checksum(&bytes[..end]).to_le_bytes() != tail {
         return Err(BlobError::Crc);
     }
-    let Ok((cluster, [])) = postcard::take_from_bytes(&bytes[HEAD..end]) else { return Err(BlobError::Payload) };
+    let cluster = postcard::from_bytes_exact(&bytes[HEAD..end]).map_err(|_| BlobError::Payload)?;
     accept(&cluster)?;
     Ok(cluster)
 }
@@ -145,5 +145,5 @@ fn accept(cluster: &Cluster) -> Result<(), BlobError> {
         return Err(BlobError::Payload);
     }
     check::cluster(cluster).map_err(BlobError::Check)?;
-    if cluster.nodes.is_sorted_by_key(|node| node.id) { Ok(()) } else { Err(BlobError::Order) }
+    cluster.nodes.is_sorted_by_key(|node| node.id).ok_or(BlobError::Order)
 }

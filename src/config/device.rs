@@ -157,7 +157,7 @@ pub struct DiskName(pub usize);
 impl DiskName {
     /// Parses a short name, or an id alone.
     pub fn parse(name: &str) -> Option<DiskName> {
-        name.strip_prefix("data").unwrap_or(name).parse::<usize>().ok()?.checked_sub(1).map(DiskName)
+        name.trim_prefix("data").parse::<usize>().ok()?.checked_sub(1).map(DiskName)
     }
 }
 

@@ -93,7 +93,7 @@ pub fn sign(record: &mut Record, key: &Key) {
 /// Verifies the signature.
 pub fn verify(record: &Record, key: &Key) -> Result<(), RecordError> {
     let signed = key.verifies(&[&record[..TAG_OFFSET]], &record[TAG_OFFSET..CRC_OFFSET]);
-    if signed { Ok(()) } else { Err(RecordError::Tag) }
+    signed.ok_or(RecordError::Tag)
 }
 
 /// The record at the start of a unit; the rest of the unit is padding.

@@ -186,8 +186,7 @@ pub enum Request {
 
 /// The seconds in `30`, `30s` or `2m`. `None` if that is more than can be announced.
 pub fn pause_s(time: &str) -> Option<u32> {
-    let (number, unit_s) =
-        time.strip_suffix('m').map_or((time.strip_suffix('s').unwrap_or(time), 1), |rest| (rest, 60));
+    let (number, unit_s) = time.strip_suffix('m').map_or((time.trim_suffix('s'), 1), |rest| (rest, 60));
     number.parse::<u32>().ok()?.checked_mul(unit_s).filter(|seconds| *seconds <= PAUSE_MS_MAX / 1000)
 }
 

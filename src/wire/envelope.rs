@@ -114,8 +114,7 @@ pub(super) fn wrap(
 
 /// Decodes the message of a frame. `None` if the bytes are malformed, or if some are left over.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
-    let (message, rest) = postcard::take_from_bytes(bytes).ok()?;
-    rest.is_empty().then_some(message)
+    postcard::from_bytes_exact(bytes).ok()
 }
 
 /// The sender claimed by a frame with this magic, unverified. `None` if the datagram has no such header.

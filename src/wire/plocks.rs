@@ -157,7 +157,7 @@ pub struct Probe {
 
 /// The bytes that an item takes in a frame.
 pub fn encoded_bytes(item: &impl Serialize) -> usize {
-    postcard::serialize_with_flavor(item, postcard::ser_flavors::Size::default()).unwrap_or(ITEMS_BYTES_MAX)
+    postcard::serialized_size(item).unwrap_or(ITEMS_BYTES_MAX)
 }
 
 /// Encodes and signs a frame; returns its length. `None` if its items take more than [`ITEMS_BYTES_MAX`].

@@ -211,7 +211,7 @@ impl Disk {
         }
         assert!(!(self.fenced && nexus.registered && nexus.mapped), "I4: a fenced node can write: {:?}", self.trace);
         let outcome = if fault == "lost" { Err(PrError::Transport) } else { outcome };
-        let error = outcome.as_ref().err().map_or(String::new(), |error| format!("!{}", error_word(*error)));
+        let error = outcome.as_ref().err().map_or_default(|error| format!("!{}", error_word(*error)));
         self.trace.push(format!("{name}{error}{}", if fault == "lags" { "..." } else { "" }));
         nexus.job = Some((job, Some(outcome)));
     }

@@ -1,5 +1,6 @@
 //! Rules of the main loop, on an agent in this process. Its disks are emulated, and its lockspaces are fakes.
 
+use std::assert_matches;
 use std::fs;
 use std::ops::{Deref, DerefMut};
 
@@ -78,7 +79,7 @@ fn a_node_does_not_leave_while_its_kernel_has_a_lockspace() {
     agent.lockspaces().fake_mount(true);
     agent.carry_out(0, Command::Leave(crate::cluster::leaving::Manner::Now));
     agent.leave_further(1);
-    assert!(matches!(agent.leaving, Leaving::Closing { .. }));
+    assert_matches!(agent.leaving, Leaving::Closing { .. });
     agent.leave_further(1_000_000);
     assert!(agent.leaving == Leaving::No && !agent.machine.workload.is_closing());
     agent.lockspaces().fake_mount(false);

@@ -13,7 +13,7 @@ const NO_LOGIN: &str = "/run/quorate/no-iscsi-login";
 /// The cause for the disk with this name in the configuration, if one is known.
 pub fn of(name: &str) -> Option<Outage> {
     let _turn = multipath::lock_listing();
-    let units = boot::resolve_device(name).ok().flatten().map_or(Vec::new(), |path| scan::units(&path));
+    let units = boot::resolve_device(name).ok().flatten().map_or_default(|path| scan::units(&path));
     if units.is_empty() && Path::new(NO_LOGIN).exists() {
         return Some(Outage::NoLogin);
     }

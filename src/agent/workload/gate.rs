@@ -172,6 +172,8 @@ pub(in crate::agent) fn this_binary(what: &str) -> Command {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -181,16 +183,16 @@ mod tests {
         let check = |boot_id| check_boot_in(&root, &[&users], boot_id).map(drop);
         assert_eq!(check(1), Ok(()));
         mark_in(&root, 1, ViewId::ZERO).unwrap();
-        assert!(matches!(check(1), Err(StaleBoot::Marker(_))));
+        assert_matches!(check(1), Err(StaleBoot::Marker(_)));
         assert_eq!(check(2), Ok(()));
         write_marker(&root, 1, "left\nwhy").unwrap();
         assert_eq!(check(1), Err(StaleBoot::Left("why".into())));
         write_marker(&root, 1, CLEAN).unwrap();
-        assert!(matches!(check(1), Err(StaleBoot::Marker(_))), "the list of disks is not complete");
+        assert_matches!(check(1), Err(StaleBoot::Marker(_)), "the list of disks is not complete");
         write_marker(&root, 1, &clean_text(["wwid:naa.0"].into_iter())).unwrap();
         assert_eq!(check(1), Ok(()));
         fs::create_dir_all(users.join("storage")).unwrap();
-        assert!(matches!(check(1), Err(StaleBoot::Busy(_))));
+        assert_matches!(check(1), Err(StaleBoot::Busy(_)));
         assert_eq!(check(2), Err(StaleBoot::InUse(users.join("storage"))));
         fs::remove_dir_all(&root).unwrap();
     }
@@ -215,14 +217,14 @@ mod tests {
         count_writes_in(&root).unwrap();
         write_marker(&root, 1, &clean_text([device.to_str().unwrap()].into_iter())).unwrap();
         let mounted = mount().unwrap();
-        assert!(matches!(check_boot_in(&root, &[], 1), Err(StaleBoot::Busy(_))));
+        assert_matches!(check_boot_in(&root, &[], 1), Err(StaleBoot::Busy(_)));
         drop(mounted);
         let claims = settled().unwrap();
         assert!(mount().is_err());
         drop(claims);
         // The page stays dirty, since the device is still open.
         fs::write(&device, "x").unwrap();
-        assert!(matches!(settled(), Err(StaleBoot::Left(why)) if why.contains("has written")));
+        assert_matches!(settled(), Err(StaleBoot::Left(why)) if why.contains("has written"));
         fs::remove_dir_all(&root).unwrap();
     }
 }

@@ -113,7 +113,7 @@ pub(super) fn listing(path: &Path, mistakes: &[TextError], warnings: &[TextError
     let (mut places, mut lines) = (Vec::new(), Vec::new());
     for (label, list) in [("", mistakes), ("warning: ", warnings)] {
         for TextError { at, what } in list {
-            let position = at.map_or(String::new(), |(line, column)| format!(":{line}:{column}"));
+            let position = at.map_or_default(|(line, column)| format!(":{line}:{column}"));
             let index = places.partition_point(|earlier| earlier <= at);
             places.insert(index, *at);
             lines.insert(index, format!("{}{position}: {label}{what}", path.display()));

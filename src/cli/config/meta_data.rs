@@ -30,7 +30,7 @@ fn output(argv: &[&str]) -> Option<String> {
     let mut command = Command::new("timeout");
     command.args(["--signal=KILL", TIMEOUT_S]).args(argv).stderr(Stdio::null());
     let output = command.env_clear().env("PATH", program::PATH).env("OCF_ROOT", ocf::root()).output().ok()?;
-    Some(String::from_utf8_lossy(&output.stdout).into_owned())
+    Some(String::from_utf8_lossy_owned(output.stdout))
 }
 
 /// The unit's own limits and a tenth more, so that systemd acts first.

@@ -158,7 +158,7 @@ impl Check {
                  running. If there is no router, add a [[qdisk.heuristic]] that pings a machine which is always up.",
             );
         }
-        let qdisk = cluster.qdisk.as_ref().map_or(String::new(), |qdisk| format!(", quorum disk with {}", qdisk.votes));
+        let qdisk = cluster.qdisk.as_ref().map_or_default(|qdisk| format!(", quorum disk with {}", qdisk.votes));
         print_text(format_args!(
             "{}: cluster {} ({}), version {}: {} with {} in total{qdisk}, quorum {} of {}",
             path.display(),

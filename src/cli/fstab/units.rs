@@ -63,7 +63,7 @@ pub fn write(shared: &[Line], early: &Path) -> io::Result<()> {
     let mut generator = Command::new(GENERATOR);
     generator.env("SYSTEMD_FSTAB", file).env("SYSTEMD_PROC_CMDLINE", "").env_remove("CREDENTIALS_DIRECTORY");
     let status = generator.args([early; 3]).status()?;
-    if status.success() { Ok(()) } else { Err(io::Error::other(format!("{GENERATOR} has failed: {status}"))) }
+    status.success().ok_or_else(|| io::Error::other(format!("{GENERATOR} has failed: {status}")))
 }
 
 fn complete(line: &Line, has_volumes: bool) -> Line {

@@ -179,7 +179,7 @@ fn examine(session: &mut Session, device: &str) -> Result<Vec<Step>, Stop> {
             test.on(0, &format!("Test the reservations of {path}"), Action::CheckDisk(unit.into()), command);
         }
         (volume, _) => {
-            let contents = volume.map_or(String::new(), |volume| volume.contents());
+            let contents = volume.map_or_default(|volume| volume.contents());
             session.plan.warn(format!("{path} holds {contents}. That is kept, and the reservations are not tested."));
         }
     }

@@ -196,7 +196,7 @@ fn pack(name: &str, all: &[Findings], missing: &[String], archive: File) -> io::
         let status =
             Command::new("tar").args(["-c", "-z", "-f", "-", "-C"]).arg(&scratch).arg(name).stdout(archive).status();
         let status = status.map_err(|why| io::Error::other(format!("cannot run tar: {why}")))?;
-        if status.success() { Ok(()) } else { Err(io::Error::other(format!("tar has failed with {status}"))) }
+        status.success().ok_or_else(|| io::Error::other(format!("tar has failed with {status}")))
     });
     fs::remove_dir_all(&scratch).and(packed)
 }

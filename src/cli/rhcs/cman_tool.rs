@@ -218,6 +218,8 @@ fn leave(socket: Option<&str>, options: &Options<'_>) -> ExitCode {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::ui::query::{Query, RhcsQuery};
 
@@ -226,6 +228,6 @@ mod tests {
         let options = Options::of(CMAN_TOOL, &["nodes", "-waf", "-Fid,name", "-n", "my-vm1"]).unwrap();
         assert_eq!(nodes_request(&options), "cman_tool nodes -a -f -F id,name -n my-vm1");
         let query = Query::parse(&nodes_request(&options));
-        assert!(matches!(query, Query::Rhcs(RhcsQuery::CmanNodes(_))), "{query:?}");
+        assert_matches!(query, Query::Rhcs(RhcsQuery::CmanNodes(_)));
     }
 }

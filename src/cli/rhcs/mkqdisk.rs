@@ -120,5 +120,5 @@ fn confirm() -> Result<(), Failure> {
         // Piped input is not echoed, so end the prompt's line here.
         print!("\n");
     }
-    if matches!(answer.as_str(), "y" | "Y" | "yes") { Ok(()) } else { Err((Exit::No, "nothing was written".into())) }
+    matches!(answer.as_str(), "y" | "Y" | "yes").ok_or_else(|| (Exit::No, "nothing was written".into()))
 }

@@ -225,7 +225,7 @@ impl SetupCommand {
             _ => "`quorate status` shows its state.",
         };
         let advice = if last.action == Action::Reboot { None } else { restart_advice(hosts) };
-        let advice = advice.map_or(String::new(), |advice| format!("\n{advice}"));
+        let advice = advice.map_or_default(|advice| format!("\n{advice}"));
         Ok(format!("Cluster {} is set up on {names}.\n{next}{advice}", goal.choices.name))
     }
 }

@@ -229,7 +229,7 @@ impl Survey {
     /// The path of a disk or partition on this machine. With several paths it is that of the map, also of a future one.
     pub(in crate::cli) fn path(&self, name: &str) -> String {
         let Some(id) = self.multipath_id(name) else { return self.title(name) };
-        let partition = name.rsplit_once("-part").map_or(String::new(), |(_, number)| format!("part{number}-"));
+        let partition = name.rsplit_once("-part").map_or_default(|(_, number)| format!("part{number}-"));
         format!("/dev/disk/by-id/dm-uuid-{partition}mpath-{id}")
     }
 

@@ -259,6 +259,8 @@ pub fn news_for(state: &State, heartbeat: &Heartbeat) -> Option<Message> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::base::{Incarnation, Nonce};
     use crate::cluster::fixture::{DISK, cycle, id, member, view};
@@ -281,6 +283,6 @@ mod tests {
         state.proposer.begin(Term { counter: 8 << 24, node: Some(id(1)), incarnation: cx.incarnation }, 0, 0, 0);
         let votes = Votes { warm: cx.settings.nodes, ..Votes::default() };
         let first = first_view(&cx, &state, state.proposer.preparing().unwrap(), votes);
-        assert!(matches!(first, Err(NoLead::CounterBelow(floor)) if floor == 9 << 24));
+        assert_matches!(first, Err(NoLead::CounterBelow(floor)) if floor == 9 << 24);
     }
 }

@@ -175,7 +175,7 @@ fn resource(key_path: &dyn Display, kind: &Kind, cluster: &Cluster, report: &mut
         }
         Kind::Mount { device, directory, file_system, options, remove } => {
             report.note(mount::disk(key_path, device, report.trusts(&"data"), cluster));
-            if device.starts_with('-') || !mount::is_plain(device.strip_prefix('/').unwrap_or(device)) {
+            if device.starts_with('-') || !mount::is_plain(device.trim_prefix('/')) {
                 report.note(
                     refuse!("{key_path}.device"; "{device:?} is not a path in its shortest form"; "write it like \
                     \"/dev/my-vg1/www\""),

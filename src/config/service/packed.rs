@@ -28,7 +28,7 @@ impl<T: Serialize + DeserializeOwned, const COUNT: usize, const BYTES: usize> Pa
 
     fn append(&mut self, item: &T) -> bool {
         let end = self.0.len();
-        let length = postcard::serialize_with_flavor(item, postcard::ser_flavors::Size::default());
+        let length = postcard::serialized_size(item);
         length.is_ok_and(|length: usize| self.0.resize(end + length, 0).is_ok())
             && postcard::to_slice(item, &mut self.0[end..]).is_ok()
     }

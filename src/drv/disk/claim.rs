@@ -209,7 +209,7 @@ pub fn cut_off(wwid: &str) -> Result<(), String> {
     }
     let Some(name) = map_of(wwid).and_then(|map| attribute(&map, "dm/name")) else { return Ok(()) };
     let has_stopped = program::run_tool(&["dmsetup", "message", &name, "0", "fail_if_no_path"], DMSETUP_WITHIN);
-    has_stopped.then_some(()).ok_or(format!("`dmsetup message {name} 0 fail_if_no_path` has failed"))
+    has_stopped.ok_or(format!("`dmsetup message {name} 0 fail_if_no_path` has failed"))
 }
 
 /// The sectors that were written or discarded on all that `claim` covers, by a copy of `DISKSTATS`.

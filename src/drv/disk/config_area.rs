@@ -132,6 +132,8 @@ impl ConfigArea {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::base::{ClusterId, NodeSet};
     use crate::disk::Header;
@@ -227,10 +229,10 @@ mod tests {
         let zeros = vec![0; whole];
         let file = std::fs::OpenOptions::new().write(true).open(&path).unwrap();
         std::os::unix::fs::FileExt::write_all_at(&file, &zeros, 0).unwrap();
-        assert!(matches!(
+        assert_matches!(
             area.write(CONFIG, (Place::Even, 0), b"blob", &Key::new(&[1; 32]), &mut memory),
             Err(AreaError::Header)
-        ));
+        );
         assert_eq!(std::fs::read(&path).unwrap(), zeros);
         std::fs::remove_file(path).unwrap();
     }

@@ -123,7 +123,7 @@ impl EmuDisk {
     }
 
     fn check(&self, target: &Target, access: Access) -> io::Result<()> {
-        if target.may(self.nexus, access) { Ok(()) } else { Err(Errno::BADE.into()) }
+        target.may(self.nexus, access).ok_or_else(|| Errno::BADE.into())
     }
 
     /// Takes the lock and reads the state. `WouldBlock` if the lock was not available in time.

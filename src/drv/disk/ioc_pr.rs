@@ -193,6 +193,8 @@ pub fn reservation([key, both, _]: [u64; 3]) -> PrReply {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const OWN: PrKey = PrKey(0x0102_0304_0506_0708);
@@ -242,8 +244,8 @@ mod tests {
         let preempt = |abort| Request::Preempt { own: OWN, victim: OTHER, kind: 5, abort };
         let register = |new| Request::Register { existing: OWN, new, aptpl: false };
         let (dm, nvme) = (MadeOf { mapped: true, nvme: false }, MadeOf { mapped: false, nvme: true });
-        assert!(matches!(dm.refuses(&preempt(true)), Some(Refused::ForgetsAbort)));
-        assert!(matches!(nvme.refuses(&register(PrKey(0))), Some(Refused::KeepsRegistration)));
+        assert_matches!(dm.refuses(&preempt(true)), Some(Refused::ForgetsAbort));
+        assert_matches!(nvme.refuses(&register(PrKey(0))), Some(Refused::KeepsRegistration));
         for (device, request) in [
             (dm, preempt(false)),
             (dm, register(PrKey(0))),
@@ -274,8 +276,8 @@ mod tests {
         assert_eq!(errno(Errno::PERM), "permission denied; this needs root and CAP_SYS_ADMIN");
         assert!(errno(Errno::IO).contains("os error 5"));
         assert!(status(0).is_ok());
-        assert!(matches!(status(0x18), Err(Refused::Disk(PrError::ReservationConflict))));
-        assert!(matches!(status(0x01_0000), Err(Refused::Disk(PrError::Transport))));
-        assert!(matches!(status(2), Err(Refused::Disk(PrError::Other { status: 2, .. }))));
+        assert_matches!(status(0x18), Err(Refused::Disk(PrError::ReservationConflict)));
+        assert_matches!(status(0x01_0000), Err(Refused::Disk(PrError::Transport)));
+        assert_matches!(status(2), Err(Refused::Disk(PrError::Other { status: 2, .. })));
     }
 }

@@ -131,6 +131,8 @@ pub fn parse(event: &[u8]) -> Option<Uevent> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn event(parts: &[&str]) -> Vec<u8> {
@@ -209,7 +211,7 @@ mod tests {
         let whole = event(&ONLINE);
         for length in 0..whole.len() {
             // A truncated event may lose its last number, but must never become another event.
-            assert!(matches!(parse(&whole[..length]), None | Some(Uevent::Online(_))), "cut to {length}");
+            assert_matches!(parse(&whole[..length]), None | Some(Uevent::Online(_)), "cut to {length}");
         }
     }
 

@@ -34,7 +34,7 @@ pub fn lines(text: &str) -> impl Iterator<Item = Line> {
 /// Decodes the escapes of a field.
 pub fn path_of(field: &str) -> PathBuf {
     let bytes: Vec<u8> = plain(field.as_bytes()).collect();
-    String::from_utf8_lossy(&bytes).into_owned().into()
+    String::from_utf8_lossy_owned(bytes).into()
 }
 
 impl Line {

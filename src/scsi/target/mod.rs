@@ -118,7 +118,7 @@ impl Target {
     /// Checks a READ or WRITE of a nexus: it returns a pending unit attention, a conflict, or Ok.
     pub fn access(&mut self, nexus: u32, access: Access) -> Result<(), PrError> {
         self.take_attention(nexus)?;
-        if self.may(nexus, access) { Ok(()) } else { Err(PrError::ReservationConflict) }
+        self.may(nexus, access).ok_or(PrError::ReservationConflict)
     }
 
     /// True if the reservation allows this nexus to read or write (SPC-4 5.13.1, table 65), regardless of unit

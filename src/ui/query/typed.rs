@@ -149,7 +149,7 @@ pub const CLUSVCADM: &str = "e:d:s:r:R:Z:U:M:c:m:n:FlSuqvh";
 
 /// RHCS wrote `service:web`, and also accepted `web`.
 fn without_type(service: &str) -> &str {
-    service.strip_prefix("service:").unwrap_or(service)
+    service.trim_prefix("service:")
 }
 
 fn clusvcadm<'a>(words: impl Iterator<Item = &'a str>) -> Option<Query> {
@@ -273,6 +273,8 @@ fn fields(columns: &str) -> Option<Vec<Field, FIELDS_MAX>> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -286,7 +288,7 @@ mod tests {
         assert_eq!(Query::parse("reboot"), Query::Do(Request::Reboot));
         assert_eq!(Query::parse("expected"), Query::Show(Topic::Votes, Form::Text));
         for line in ["votes 3", "expected 3", "gate open"] {
-            assert!(matches!(Query::parse(line), Query::Declined(_)), "{line}");
+            assert_matches!(Query::parse(line), Query::Declined(_), "{line}");
         }
         for line in ["Status", "rm -rf", "watch nodes", "exit"] {
             assert_eq!(Query::parse(line), Query::Unknown, "{line}");
@@ -361,7 +363,7 @@ mod tests {
             "clusvcadm -l",
             "clusvcadm -M web -m my-vm1",
         ] {
-            assert!(matches!(Query::parse(line), Query::Declined(_)), "{line}");
+            assert_matches!(Query::parse(line), Query::Declined(_), "{line}");
         }
         assert_eq!(Query::parse("cman_tool services"), Query::Show(Topic::Lockspaces, Form::Text));
     }

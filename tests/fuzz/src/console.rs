@@ -1,5 +1,7 @@
 //! The console: arbitrary keys in arbitrary pieces, and the resulting output.
 
+use std::assert_matches;
+
 use quorate::api::socket;
 use quorate::base::Nonce;
 use quorate::base::limits::NODES_MAX;
@@ -187,16 +189,16 @@ pub fn request(line: &str) {
         let SocketQuery::Console(query) = SocketQuery::parse(line) else { return assert!(code.is_some()) };
         match query {
             Query::Show(_, form) => {
-                assert!(matches!(code, Some(0 | 1)), "{head}");
+                assert_matches!(code, Some(0 | 1), "{head}");
                 assert!(form == Form::Text || serde_json::from_str::<serde_json::Value>(body).is_ok());
             }
             Query::Help | Query::HelpOn(_) | Query::Explain(_) => assert_eq!(code, Some(0)),
             Query::Declined(_) => return assert_eq!(code, Some(1)),
             Query::Metrics | Query::Config | Query::ConfigStatus(_) | Query::Rhcs(_) | Query::Do(_) => {
-                assert!(matches!(code, Some(0 | 1)), "{line:?}")
+                assert_matches!(code, Some(0 | 1), "{line:?}")
             }
             // Only commands send it, so `help` does not list its first word.
-            Query::May(_) => return assert!(matches!(code, Some(0 | 1)), "{line:?}"),
+            Query::May(_) => return assert_matches!(code, Some(0 | 1), "{line:?}"),
             Query::Names | Query::Empty | Query::Misused(_) | Query::Unknown => assert_eq!(code, Some(2)),
         }
         let first = line.split_ascii_whitespace().next();

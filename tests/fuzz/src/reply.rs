@@ -1,6 +1,8 @@
 //! Replies of a target: the data of PERSISTENT RESERVE IN, status and sense data. A node resets if its key seems to be
 //! missing, so a truncated reply must never be mistaken for a shorter list.
 
+use std::assert_matches;
+
 use quorate::base::limits::KEYS_MAX;
 use quorate::scsi::sense::Sense;
 use quorate::scsi::{PrCommand, PrError, PrOutcome, PrReply, outcome, reply};
@@ -24,7 +26,7 @@ type Read = fn(&[u8]) -> PrOutcome;
 fn all(data: &[u8]) {
     let be32 = |at: usize| data.get(at..).and_then(|rest| rest.first_chunk()).map(|word| u32::from_be_bytes(*word));
     let identity = quorate::scsi::identity::reply(&data.to_vec().into_boxed_slice());
-    assert!(matches!(identity, Ok(PrReply::Identity { .. }) | Err(PrError::Malformed)), "{identity:?}");
+    assert_matches!(identity, Ok(PrReply::Identity { .. }) | Err(PrError::Malformed));
     for read in [reply::keys as Read, reply::reservation, reply::capabilities, reply::registrants] {
         // Copied to the heap with its exact size, so that the sanitizer detects a read beyond the end.
         let reported = read(&data.to_vec().into_boxed_slice());
@@ -101,7 +103,7 @@ pub fn sense(bytes: &[u8]) {
         // These errors mean that the command was not executed, so a REGISTER may be repeated. The target returned a
         // status, so errors of the path do not matter.
         Err(PrError::ReservationConflict) => assert_eq!(status, 0x18),
-        Err(PrError::Busy) => assert!(matches!(status, 8 | 0x28)),
+        Err(PrError::Busy) => assert_matches!(status, 8 | 0x28),
         Err(PrError::UnitAttention { asc, ascq }) => refused(status, parsed, 6, *asc, *ascq),
         Err(PrError::NotReady { asc, ascq }) => refused(status, parsed, 2, *asc, *ascq),
         Err(PrError::IllegalRequest { asc, ascq }) => refused(status, parsed, 5, *asc, *ascq),
@@ -112,7 +114,7 @@ pub fn sense(bytes: &[u8]) {
         Err(PrError::Stale | PrError::Multipath | PrError::SharedHostId) => {
             panic!("only the agent can report a command that was not sent")
         }
-        Err(PrError::Overflow) => assert!(matches!(command, PrCommand::ReadKeys | PrCommand::ReadFullStatus)),
+        Err(PrError::Overflow) => assert_matches!(command, PrCommand::ReadKeys | PrCommand::ReadFullStatus),
         Err(error @ (PrError::Transport | PrError::Malformed | PrError::Other { .. })) => {
             assert!(error.outcome_unknown());
         }

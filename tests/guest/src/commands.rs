@@ -166,7 +166,7 @@ fn run(program: &str, arguments: &[String]) -> Result<String, String> {
         .stdin(Stdio::null())
         .output()
         .map_err(|error| format!("{program}: {error}"))?;
-    let printed = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
+    let printed = String::from_utf8_lossy_owned(output.stdout) + &String::from_utf8_lossy(&output.stderr);
     if output.status.success() { Ok(printed) } else { Err(format!("{}: {printed}", output.status)) }
 }
 

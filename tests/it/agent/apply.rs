@@ -232,7 +232,7 @@ fn config_apply_counts_the_version() {
     show::toml(&lab.cluster, &mut shown).unwrap();
     // No stamp covers a hook, and the agent does not show one that waits for its restart.
     let text = |version: Option<u32>, hook: &str| {
-        let line = version.map_or(String::new(), |version| format!("version = {version}\n"));
+        let line = version.map_or_default(|version| format!("version = {version}\n"));
         let text = shown.replace(show::KEY_SET, &"07".repeat(32)).replace("version = 1\n", &line);
         if hook.is_empty() { text } else { format!("{text}[[hook]]\nprogram = '/bin/{hook}'\n") }
     };

@@ -215,7 +215,7 @@ fn a_hanging_hook_is_killed_and_delays_no_other() {
         wait_for("the killed process has exited", || {
             let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
             let state = stat.rsplit(") ").next().and_then(|rest| rest.chars().next());
-            matches!(state, None | Some('Z' | 'X')).then_some(()).ok_or(stat)
+            matches!(state, None | Some('Z' | 'X')).ok_or(stat)
         });
     }
     at("hook[2] (/bin/sh): gate-open done in ");

@@ -147,7 +147,7 @@ fn confirm_off_ends_the_wait_for_a_late_register() {
     target.unlock().unwrap();
     wait_for("node 1 waits for the operator", || {
         let (_, status, _) = lab.quorate(1, &["status", "--json"]);
-        if status.contains("late-register") { Ok(()) } else { Err(lab.events(1)) }
+        status.contains("late-register").ok_or_else(|| lab.events(1))
     });
     let (code, _, reported) = confirm();
     assert_eq!((code, reported.as_str()), (Some(0), "Accepted. `cluster fences` shows when fencing is complete.\n"));

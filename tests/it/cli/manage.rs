@@ -1,6 +1,7 @@
 //! `quorate node`, `disk` and `cluster` with their real scripts and emulated agents, on the machines of setup.rs.
 //! Each command is interrupted and repeated. File systems need a kernel: the scenario `life` has those.
 
+use std::assert_matches;
 use std::fs;
 use std::process::Command;
 
@@ -111,7 +112,7 @@ fn a_step_that_must_finish_does_not_see_the_signals_of_the_terminal() {
     machines.stand_in("mkfs.ext4", &format!("{session} >/etc/session; false"));
     let setup = "quorate setup n2 --service web:/srv/web --no-lvm --start later --yes";
     let sessions = machines.run("n1", &format!("! {setup} >&2 && {session} && cat /etc/session"));
-    assert!(matches!(sessions.lines().collect::<Vec<_>>()[..], [own, step] if own != step), "{sessions}");
+    assert_matches!(sessions.lines().collect::<Vec<_>>()[..], [own, step] if own != step, "{sessions}");
 }
 
 #[test]

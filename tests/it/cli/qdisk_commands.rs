@@ -1,5 +1,6 @@
 //! `quorate qdisk format` and the block driver, on files that stand in for disks with sectors of 512 and 4096 bytes.
 
+use std::assert_matches;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::mpsc;
@@ -160,7 +161,7 @@ fn known_signatures_are_refused_without_force() {
         let mut wanted = disk.wanted(512);
         let before = fs::read(&disk.0).unwrap();
         let error = format(&wanted, |_| panic!("must be refused before prompting")).unwrap_err();
-        assert!(matches!(&error, FormatError::Occupied(_, found) if found == &[signature]), "{signature}: {error:?}");
+        assert_matches!(&error, FormatError::Occupied(_, found) if found == &[signature], "{signature}: {error:?}");
         assert!(error.to_string().contains(&signature.to_string()) && error.to_string().contains("--force"));
         assert_eq!(error.exit(), Exit::Device);
         assert!(fs::read(&disk.0).unwrap() == before, "a refusal writes nothing");
@@ -169,7 +170,7 @@ fn known_signatures_are_refused_without_force() {
         // All old signatures are gone, including those at the end of the disk. Only our own is left.
         wanted.force = false;
         let again = format(&wanted, |_| true).unwrap_err();
-        assert!(matches!(&again, FormatError::Occupied(_, found) if found == &[Signature::Quorate]), "{again:?}");
+        assert_matches!(&again, FormatError::Occupied(_, found) if found == &[Signature::Quorate]);
     }
 }
 
@@ -214,7 +215,7 @@ fn a_quorum_disk_in_use_is_refused_with_the_names_of_its_nodes() {
         let forced = format(&wanted, |_| true);
         drop(stop);
         assert!(named && text.contains("node 2 of cluster alpha (incarnation 1795000002"), "{text}");
-        assert!(matches!(adopt, FormatError::LivingAdopt(..)), "{adopt}");
+        assert_matches!(adopt, FormatError::LivingAdopt(..), "{adopt}");
         assert!(question.contains("IN USE by nodes 2"), "{question}");
         assert_eq!(declined.unwrap_err().exit(), Exit::No);
         forced.unwrap();
@@ -224,7 +225,7 @@ fn a_quorum_disk_in_use_is_refused_with_the_names_of_its_nodes() {
     disk.driver(512, nodes(&[2])).write_slot(&slot(2, 100_000)).unwrap();
     wanted.force = false;
     let error = format(&wanted, |_| true).unwrap_err();
-    assert!(matches!(&error, FormatError::Occupied(_, found) if found == &[Signature::Quorate]), "{error}");
+    assert_matches!(&error, FormatError::Occupied(_, found) if found == &[Signature::Quorate], "{error}");
     wanted.force = true;
     wanted.header.adopted = true;
     format(&wanted, |_| true).unwrap();
@@ -238,11 +239,11 @@ fn a_disk_that_comes_into_use_during_the_question_is_refused() {
         disk.put(4086, b"SWAPSPACE2");
         true
     });
-    assert!(matches!(error, Err(FormatError::Changed(..))), "{error:?}");
+    assert_matches!(error, Err(FormatError::Changed(..)));
     wanted.force = true;
     format(&wanted, |_| true).unwrap();
     let error = format(&wanted, |_| disk.driver(512, nodes(&[2])).write_slot(&slot(2, 1)).is_ok());
-    assert!(matches!(error, Err(FormatError::Changed(..))), "{error:?}");
+    assert_matches!(error, Err(FormatError::Changed(..)));
 }
 
 #[test]
@@ -256,12 +257,12 @@ fn unknown_data_is_reported_also_without_a_question() {
 fn unsuitable_disks_are_refused() {
     let small = Disk::new("small", 258 * 1024 - 512);
     let error = format(&small.wanted(512), |_| true).unwrap_err();
-    assert!(matches!(error, FormatError::Unfit(_, BlockError::TooSmall { need: 264_192, .. })), "{error}");
+    assert_matches!(error, FormatError::Unfit(_, BlockError::TooSmall { need: 264_192, .. }), "{error}");
     let fits = Disk::new("fits", 258 * 1024);
     assert!(format(&fits.wanted(4096), |_| true).is_err());
     assert!(format(&fits.wanted(512), |_| true).is_ok());
     let odd = format(&Disk::new("odd", DISK_BYTES).wanted(520), |_| true).unwrap_err();
-    assert!(matches!(odd, FormatError::Unfit(_, BlockError::Sector(520))), "{odd}");
+    assert_matches!(odd, FormatError::Unfit(_, BlockError::Sector(520)), "{odd}");
     for path in ["/dev/null", "/", "/nonexistent/disk"] {
         let wanted = Wanted { device: path.into(), ..fits.wanted(512) };
         let error = format(&wanted, |_| true).unwrap_err();
@@ -323,7 +324,7 @@ fn a_format_fails_if_an_agent_would_refuse_the_result() {
     let disk = Disk::new("refused-result", DISK_BYTES);
     let mut wanted = disk.wanted(512);
     wanted.header.disk_interval_ms += 1;
-    assert!(matches!(format(&wanted, |_| true), Err(FormatError::Verify(..))));
+    assert_matches!(format(&wanted, |_| true), Err(FormatError::Verify(..)));
 }
 
 #[test]

@@ -162,7 +162,7 @@ fn output_of_the_tools_of_rhcs() {
 fn rhcs(begins: &str, count: usize) -> Vec<String> {
     let source = std::fs::read_to_string("tests/it/cli/rhcs.rs").unwrap();
     let listing = source.lines().map_while(|line| line.strip_prefix("//!"));
-    let listing = listing.map(|line| line.strip_prefix(' ').unwrap_or(line)).filter(|line| !line.is_empty());
+    let listing = listing.map(|line| line.trim_prefix(' ')).filter(|line| !line.is_empty());
     listing.skip_while(|line| !line.starts_with(begins)).take(count).map(str::to_owned).collect()
 }
 

@@ -244,7 +244,7 @@ pub(super) fn damage(noise: &mut Noise, text: &str) -> String {
             bytes.push(b'x');
         }
     }
-    String::from_utf8_lossy(&bytes).into_owned()
+    String::from_utf8_lossy_owned(bytes)
 }
 /// Checks that a message is one short line without the key.
 pub(super) fn is_clear(message: &str, input: &str) {

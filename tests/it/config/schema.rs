@@ -334,7 +334,7 @@ fn every_refusal_names_place_reason_and_remedy() {
         let (change, _) = case.split_once("\n----").unwrap_or((case, ""));
         let part = |sign: &str| -> String {
             let lines: Vec<&str> = change.lines().filter_map(|line| line.strip_prefix(sign)).collect();
-            lines.iter().map(|line| line.strip_prefix(' ').unwrap_or(line)).collect::<Vec<_>>().join("\n")
+            lines.iter().map(|line| line.trim_prefix(' ')).collect::<Vec<_>>().join("\n")
         };
         let (old, new) = (part("-"), part("+"));
         let text = five_node();

@@ -1,6 +1,8 @@
 //! Services in the configuration: their encoding, their limits, warnings, and the preview of a change. The refusals are
 //! in `tables/config.txt`.
 
+use std::assert_matches;
+
 use quorate::api::report::Services;
 use quorate::base::limits::{ALL_RESOURCES_MAX, BLOB_BYTES_MAX, NODES_MAX, SERVICES_MAX};
 use quorate::cli::config::{differences, missing_resources, preview, warnings};
@@ -119,7 +121,7 @@ fn the_most_services_pass_every_command() {
         ((0..2700).map(|n| format!("[[t{n:018}]]\n")).collect(), "unknown name"),
     ] {
         let (code, _, err) = quorate(&["diff", &blob, &write(&dir, "large", &text, 0o600)]);
-        assert!(matches!(code, Some(1 | 5)), "{why}: {err}");
+        assert_matches!(code, Some(1 | 5), "{why}: {err}");
         let (code, _, err) = quorate(&["check", &write(&dir, "large", &text, 0o600)]);
         assert!(code == Some(5) && unwrapped(&err).contains(why), "{why}: {err}");
     }

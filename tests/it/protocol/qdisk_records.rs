@@ -1,5 +1,7 @@
 //! The records of the quorum disk as bytes: golden files, torn and misdirected writes, flipped bits, and noise.
 
+use std::assert_matches;
+
 use crate::support::samples::{self, *};
 use quorate::base::{ClusterId, Incarnation, Key, Nonce, Phase, Proposal, Term};
 use quorate::disk::layout::RECORD_BYTES;
@@ -69,7 +71,7 @@ fn a_signed_record_is_valid_only_with_its_key_and_on_its_disk() {
     assert_eq!(sequence(&slot_record(3, 1000), &BLANK, &ours, 5), Some(0), "forged, and the slot was never written");
     assert_eq!(sequence(&BLANK, &slot_record(3, 999), &ours, 5), Some(0), "the same in copy B");
     // `qdisk show` reads the disk without the key.
-    assert!(matches!(resolve(&old, &new, home(3), Trust::Unverified), SlotRead::Valid(_)));
+    assert_matches!(resolve(&old, &new, home(3), Trust::Unverified), SlotRead::Valid(_));
     for at in 0..RECORD_BYTES - 4 {
         let mut changed = new;
         changed[at] ^= 1;
@@ -229,7 +231,7 @@ fn every_flipped_bit_is_detected() {
         let error = decode(&rotted, home(3), 0).unwrap_err();
         match bit / 8 {
             0..4 => assert_eq!(error, RecordError::Magic),
-            4..6 => assert!(matches!(error, RecordError::Version(_))),
+            4..6 => assert_matches!(error, RecordError::Version(_)),
             _ => assert_eq!(error, RecordError::Crc),
         }
     }

@@ -26,7 +26,7 @@ pub fn wait_for<T, E: Debug>(what: &str, mut poll: impl FnMut() -> Result<T, E>)
 
 /// The same for a condition without details.
 pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    wait_for(what, || condition().then_some(()).ok_or(false));
+    wait_for(what, || condition().ok_or(false));
 }
 
 /// An agent, which is killed when this is dropped.

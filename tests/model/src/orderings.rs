@@ -235,7 +235,7 @@ pub fn head(title: &str) -> String {
 /// One row of the table, with the steps to a violation.
 pub fn row<M: Model>(scenario: &Scenario<M>, outcome: &Outcome<M::Step>) -> String {
     let nothing = if outcome.verdict == Verdict::Capped { "unknown" } else { "none" };
-    let traps = outcome.traps.map_or(String::new(), |traps| format!(", {traps} traps"));
+    let traps = outcome.traps.map_or_default(|traps| format!(", {traps} traps"));
     let mut row = format!(
         "{:<34} {:>9} {:>11} {:>6} {:<9} {}{traps} ({:.1} s)",
         scenario.name,

@@ -220,7 +220,7 @@ mod tests {
     #[test]
     fn a_trial_passes_only_if_it_ran_and_every_failure_has_an_owner() {
         let passes = |trials: &[(&str, bool)], rest: bool| {
-            let (mut story, result) = (Story::begin(), |ok: bool| ok.then_some(()).ok_or(anyhow!("it broke")));
+            let (mut story, result) = (Story::begin(), |ok: bool| ok.ok_or(anyhow!("it broke")));
             for (name, ok) in trials {
                 story.trial(name, |_| result(*ok));
             }

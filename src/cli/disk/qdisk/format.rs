@@ -421,7 +421,7 @@ fn verify(wanted: &Wanted, file: &BlockFile, unit: Unit) -> Result<(), FormatErr
     // error.
     let running = |node: &crate::base::NodeId| matches!(image.slots[node.index()], SlotRead::Valid(_)) && wanted.force;
     let odd: NodeSet = NodeSet(u64::MAX).iter().filter(|node| !blank(node)).filter(|node| !running(node)).collect();
-    if odd.is_empty() { Ok(()) } else { Err(fail(format!("records of nodes {odd} are not empty"))) }
+    odd.is_empty().ok_or_else(|| fail(format!("records of nodes {odd} are not empty")))
 }
 
 fn load(path: &Path) -> Result<Box<Cluster>, FormatError> {

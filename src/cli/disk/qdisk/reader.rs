@@ -151,6 +151,8 @@ fn decode(output: &[u8]) -> Result<Area, ReadError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     /// Any responsive disk has answered by then, even on a busy machine.
@@ -172,7 +174,7 @@ mod tests {
         });
         assert_eq!(answers[0], Err(ReadError::Timeout(TIMEOUT)));
         assert_eq!(answers[1], Err(ReadError::Failed("cannot open: no".into())));
-        assert!(matches!(&answers[2], Err(ReadError::Failed(why)) if why.contains("exited early")));
+        assert_matches!(&answers[2], Err(ReadError::Failed(why)) if why.contains("exited early"));
         let zeros = Area { sector_bytes: 512, disk_bytes: 4096, head: vec![0; HEAD_BYTES], records: Vec::new() };
         assert_eq!(answers[3], Ok(zeros));
     }

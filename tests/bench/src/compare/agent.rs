@@ -16,7 +16,7 @@ const DISKS: [(&str, u64); 2] = [("qdisk.img", 1 << 20), ("data.img", 128 << 20)
 /// Writes the configuration and new disks to `directory`. Returns the timing keys.
 pub fn configure(binary: &Path, directory: &Path, nodes: u8, timing: Timing) -> Result<String> {
     let run = |args: &str| process::output(Command::new(binary).current_dir(directory).args(args.split(' ')));
-    let keys = timing.max_pause_ms().map_or(String::new(), |ms| format!("max_pause_ms = {ms}\n"));
+    let keys = timing.max_pause_ms().map_or_default(|ms| format!("max_pause_ms = {ms}\n"));
     let file = directory.join("cluster.toml");
     fs::write(&file, toml(nodes, &keys)?)?;
     fs::set_permissions(&file, PermissionsExt::from_mode(0o600))?;

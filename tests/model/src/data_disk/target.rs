@@ -75,7 +75,7 @@ impl Keys {
     /// The incarnations, by node and then by number.
     pub fn iter(mut self) -> impl Iterator<Item = Key> {
         std::iter::from_fn(move || {
-            let at = (self.0 != 0).then(|| self.0.trailing_zeros() as u8)?;
+            let at = self.0.lowest_one()? as u8;
             self.0 &= self.0 - 1;
             Some(Key { node: at / 4, incarnation: at % 4 })
         })

@@ -269,7 +269,7 @@ impl World {
         let members = self.admissible().intersection(self.target.keys);
         let is_refused = |node: &&Node| node.gate && members.contains(node.key) && !self.target.may_write(node.key);
         let will_reset = |node: &Node| self.has_key_returned && node.earlier_keys > 0;
-        if self.running().filter(is_refused).all(will_reset) { Ok(()) } else { Err(NO_ACCESS) }
+        self.running().filter(is_refused).all(will_reset).ok_or(NO_ACCESS)
     }
 
     fn may_activate(&self, node: &Node) -> bool {

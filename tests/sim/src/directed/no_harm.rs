@@ -1,5 +1,7 @@
 //! Services that do no harm: the rules S3 to S13.
 
+use std::assert_matches;
+
 use quorate::base::directives::{Flags, ServiceRequest, Verb};
 use quorate::base::service::Operation::{Check, Probe, Start, Stop};
 use quorate::base::service::{Fault, Obstacle};
@@ -598,7 +600,7 @@ pub(super) fn s11_late_probe_is_repeated() {
     wait(&mut recovered, 3 * S);
     assert_eq!((obstacle(&recovered), warning(&recovered, 3)), (None, None));
     wait(&mut world, 10 * S);
-    assert!(matches!(obstacle(&world), Some(Obstacle::Failed(failure)) if failure.fault == Fault::TimedOut));
+    assert_matches!(obstacle(&world), Some(Obstacle::Failed(failure)) if failure.fault == Fault::TimedOut);
 }
 
 /// S11: a daemon that waits for a frozen file system is left alone, however seldom the mount is checked. One that has

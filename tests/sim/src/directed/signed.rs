@@ -1,6 +1,8 @@
 //! T2: an attacker who can write to the quorum disk but lacks its key can cause an alarm at most, and a damaged slot
 //! does not cost the disk's votes.
 
+use std::assert_matches;
+
 use quorate::disk::SlotRead;
 
 use super::*;
@@ -66,7 +68,7 @@ pub(super) fn t2_damaged_slot_of_absent_node_is_repaired() {
     let (view, before) = (led_by(&world, node(2)).unwrap(), world.slot_read(node(5)));
     world.rot_slot(node(5));
     reach(&mut world, "the slot is restored", |world| world.slot_read(node(5)) == before);
-    assert!(matches!(before, SlotRead::Valid(_)));
+    assert_matches!(before, SlotRead::Valid(_));
     assert_eq!(led_by(&world, node(2)).unwrap().id, view.id);
     assert!(world.all_in(set(&[1, 2, 3, 4])));
     no_resets(&world);

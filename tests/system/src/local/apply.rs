@@ -270,7 +270,7 @@ impl Stage {
 
     fn quorate(&self, id: u8, args: &[&str]) -> Result<String> {
         let printed = process::output(Command::new(&self.binary).args(args).args(["--socket", &self.socket(id).0]))?;
-        Ok(String::from_utf8_lossy(&printed).into_owned())
+        Ok(String::from_utf8_lossy_owned(printed))
     }
 
     fn incarnations(&self, nodes: u8) -> Result<Vec<u32>> {

@@ -58,7 +58,7 @@ fn run(cluster: &mut Cluster, binary: &Path) -> Result<()> {
         (&["fence", &victim.to_string()], "no terminal to confirm on"),
     ] {
         let output = order(cluster, binary, by, args)?;
-        let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+        let printed = String::from_utf8_lossy_owned(output.stderr);
         ensure!(!output.status.success() && printed.contains(why), "{args:?}: {printed}");
     }
     ensure!(cluster.is_active(&ALL)?.is_some(), "a refused request evicted a node");

@@ -83,7 +83,7 @@ pub fn bash(commands: &Commands) -> String {
         let _ = writeln!(arguments_of, "    '{path}') first='{first}' second='{second}' more='{more}' ;;");
         for flag in command.flags {
             let Some(value) = of_option(flag) else { continue };
-            let short = flag.short.map_or(String::new(), |letter| format!("|'{path} -{letter}'"));
+            let short = flag.short.map_or_default(|letter| format!("|'{path} -{letter}'"));
             let _ = writeln!(values_of, "    '{path} {}'{short}) words='{}' ;;", flag.long, bash_value(value));
         }
     }
@@ -162,7 +162,7 @@ pub fn zsh(commands: &Commands) -> String {
         }
         let flags = command.flags.iter().filter(|_| rhcs::usage(&path).is_none());
         for flag in flags {
-            let value = of_option(flag).map_or(String::new(), |value| format!(":value:{}", zsh_value(value)));
+            let value = of_option(flag).map_or_default(|value| format!(":value:{}", zsh_value(value)));
             let text = zsh_text(flag.description);
             let _ = match flag.short {
                 Some(letter) => {
@@ -259,7 +259,7 @@ pub fn fish(commands: &Commands) -> String {
         };
         let when = format!("complete -c quorate -n '{}{not}'", seen.join("; and "));
         for flag in command.flags.iter().filter(|_| rhcs::usage(&path).is_none()) {
-            let short = flag.short.map_or(String::new(), |letter| format!(" -s {letter}"));
+            let short = flag.short.map_or_default(|letter| format!(" -s {letter}"));
             let value = match of_option(flag) {
                 None => String::new(),
                 Some(Value::Files) => " -r -F".into(),

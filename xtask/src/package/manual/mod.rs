@@ -293,8 +293,8 @@ fn flags(command: &CommandInfoWithArgs) -> impl Iterator<Item = &'static FlagInf
 }
 
 fn option(flag: &FlagInfo<'_>) -> String {
-    let long = argument(flag.long.strip_prefix('-').unwrap_or(flag.long));
-    let short = flag.short.map_or(String::new(), |letter| format!("Fl {letter} , "));
+    let long = argument(flag.long.trim_prefix('-'));
+    let short = flag.short.map_or_default(|letter| format!("Fl {letter} , "));
     match flag.kind {
         FlagInfoKind::Switch => format!("{short}Fl {long}"),
         FlagInfoKind::Option { arg_name } => {
@@ -379,7 +379,7 @@ mod tests {
         let printed = Command::new(program).args(options).arg(name).current_dir(dir.path()).output().ok()?;
         let reported = [&printed.stdout[..], &printed.stderr].map(String::from_utf8_lossy);
         assert!(printed.status.success() && reported[1].is_empty(), "{program} {name}: {}{}", reported[0], reported[1]);
-        Some(String::from_utf8_lossy(&printed.stdout).into_owned())
+        Some(String::from_utf8_lossy_owned(printed.stdout))
     }
 
     #[test]
