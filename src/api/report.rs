@@ -16,7 +16,7 @@ pub trait Report: DeserializeOwned {
 #[serde(rename_all = "lowercase")]
 pub enum Health {
     Ok = 0,
-    /// Everything runs, but something has failed, or the next fault could not be survived.
+    /// Something has failed, the next fault could not be survived, or an outage is still in its grace time.
     Degraded = 1,
     /// A service or the storage is not available, or data is at risk.
     Critical = 2,
@@ -43,6 +43,8 @@ pub struct Reason {
     pub kind: String,
     pub health: Health,
     pub pending: bool,
+    #[serde(default)]
+    pub outage: bool,
     pub text: String,
 }
 

@@ -421,7 +421,8 @@ mod tests {
             (Trouble::NotInstalled, Health::Degraded, true),
             (Trouble::Standby, Health::Degraded, true),
         ] {
-            let reason = Reason { kind: trouble.as_str().into(), health, pending: true, text: String::new() };
+            let reason =
+                Reason { kind: trouble.as_str().into(), health, pending: true, outage: false, text: String::new() };
             assert_eq!(is_obstacle(&reason), want, "{trouble:?}");
         }
     }

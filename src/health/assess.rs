@@ -1,7 +1,7 @@
 //! Which states are reasons, and after what time.
 
 use super::facts::Facts;
-use super::kinds::{Reason, Subjects, Trouble};
+use super::kinds::{Reason, Severity, Subjects, Trouble};
 use crate::base::NodeSet;
 use crate::base::directives::Flags;
 use crate::base::limits::{HOOKS_MAX, SERVICES_MAX};
@@ -48,6 +48,13 @@ pub fn assess(facts: &Facts<'_>, emit: &mut dyn FnMut(Reason)) {
     notices(facts, emit);
 }
 
+/// The verdict that people and programs see. `lasting`: see `Onsets::lasting`.
+pub fn state(facts: &Facts<'_>, lasting: &Subjects) -> Severity {
+    let mut state = Severity::Notice;
+    assess(facts, &mut |reason| state = state.max(reason.weight(lasting)));
+    state
+}
+
 /// The outages that `assess` does not tell at present, even if they exist. A node cannot see a service behind a broken
 /// link, without quorum, or in the middle of a change of the configuration. All locks wait during a change of the view.
 pub(super) fn hidden(facts: &Facts<'_>) -> Subjects {
@@ -66,11 +73,16 @@ pub(super) fn hidden(facts: &Facts<'_>) -> Subjects {
     hidden
 }
 
+/// Does this node have a shared file system, which waits for its disks and for each change of the view?
+fn has_lockspaces(facts: &Facts<'_>) -> bool {
+    facts.status.flags.contains(NodeFlags::HAS_LOCKSPACES)
+}
+
 fn data_disks(facts: &Facts<'_>, emit: Emit<'_>) {
     for disk in &facts.status.disks {
         let index = usize::from(disk.index);
         if disk.role == DiskRole::Active && !disk.usable {
-            emit(Trouble::DataDisk.after(BRIEF_MS).of(index));
+            emit(Trouble::DataDisk.after(BRIEF_MS).of(index).outage_if(has_lockspaces(facts)));
         }
         if disk.role == DiskRole::Active && facts.host.disks_without_a_path.contains(index) {
             emit(Trouble::Paths.after(BRIEF_MS).of(index));
@@ -101,25 +113,26 @@ fn fence_ms(facts: &Facts<'_>) -> u64 {
 fn storage(facts: &Facts<'_>, emit: Emit<'_>) {
     let Facts { status, host, .. } = facts;
     if status.gate_open.is_none() || host.lacks_boot_marker {
-        return emit(Trouble::NotJoined.after(START_MS));
+        return emit(Trouble::NotJoined.after(START_MS).outage());
     }
     for index in (0..u64::BITS as usize).filter(|index| host.missing_mounts >> index & 1 == 1) {
-        emit(Trouble::Mount.after(START_MS).of(index));
+        emit(Trouble::Mount.after(START_MS).of(index).outage());
     }
     if !status.quorate {
-        return emit(Trouble::NoQuorum.after(fence_ms(facts)));
+        return emit(Trouble::NoQuorum.after(fence_ms(facts)).outage());
     }
     if status.stage == Stage::Committed {
-        return emit(Trouble::ViewNotActive.after(fence_ms(facts)));
+        let holds_up_locks = has_lockspaces(facts) || host.lockspace_waits;
+        return emit(Trouble::ViewNotActive.after(fence_ms(facts)).outage_if(holds_up_locks));
     }
     if host.locks_are_stalled {
-        emit(Trouble::LocksStalled.after(RETRIED_MS));
+        emit(Trouble::LocksStalled.after(RETRIED_MS).outage());
     }
     if host.locks_are_scarce {
         emit(Trouble::Locks.after(BRIEF_MS));
     }
     if host.lockspace_waits {
-        emit(Trouble::Lockspace.after(START_MS));
+        emit(Trouble::Lockspace.after(START_MS).outage());
     }
 }
 
@@ -129,7 +142,7 @@ fn services(facts: &Facts<'_>, emit: Emit<'_>) {
     emit(Trouble::OldCopy.after(BRIEF_MS).of_nodes(stuck.map(|(node, _)| node).collect()));
     for service in ServiceStatus::all(facts.status, overview).filter(|it| it.condition() != Condition::Unknown) {
         if let Some(grace_ms) = grace_while_down_ms(&service) {
-            emit(Trouble::ServiceDown.after(grace_ms).of_service(service.index()));
+            emit(Trouble::ServiceDown.after(grace_ms).of_service(service.index()).outage_if(service.is_enabled()));
         }
         let is_mounted = matches!(service.condition(), Condition::Running | Condition::Unchecked | Condition::Silent);
         if is_mounted {
@@ -164,7 +177,7 @@ fn service_faults(service: &ServiceStatus<'_>, emit: Emit<'_>) {
     let owner_warns = service.owner().is_some_and(|owner| service.report(owner).warning.is_some());
     if owner_warns && service.condition() == Condition::Running {
         // The freeze of a backup must page nobody.
-        emit(Trouble::ServiceDown.after(START_MS).of_service(index));
+        emit(Trouble::ServiceDown.after(START_MS).of_service(index).outage());
     }
     if !service.nodes_with(|report| report.error_mark.is_some()).is_empty() {
         emit(Trouble::FileSystemErrors.after(0).of_service(index));
@@ -211,7 +224,8 @@ fn absent_nodes(facts: &Facts<'_>, emit: Emit<'_>) {
     // A member that the coordinator hears is running, and may own a service. Nobody must be told to boot it.
     let unheard = status.nodes_with(|node| status.quorate && node.member).intersection(status.out_of_earshot());
     if !unheard.is_empty() {
-        emit(Trouble::BrokenLink.after(BRIEF_MS).of_nodes(unheard.union(NodeSet::of(status.node))));
+        let ends = unheard.union(NodeSet::of(status.node));
+        emit(Trouble::BrokenLink.after(BRIEF_MS).of_nodes(ends).outage_if(has_service_out_of_sight(facts)));
     }
     let grace_of = |node: &NodeStatus| match (node.member, node.alive) {
         _ if node.id == status.node || unheard.contains(node.id) => None,
@@ -225,11 +239,20 @@ fn absent_nodes(facts: &Facts<'_>, emit: Emit<'_>) {
     }
 }
 
+/// Is there a service that should run, and of which this node knows nothing? The death of an owner looks like that
+/// until the coordinator has noticed it too.
+fn has_service_out_of_sight(facts: &Facts<'_>) -> bool {
+    let Some(overview) = &facts.services else { return false };
+    ServiceStatus::all(facts.status, overview).any(|it| it.is_enabled() && it.condition() == Condition::Unknown)
+}
+
 /// The faults that members, including this node, report in their heartbeats.
 fn impaired_nodes(facts: &Facts<'_>, emit: Emit<'_>) {
     let status = facts.status;
     let mut tell = |trouble: Trouble, grace_ms: u64, has_it: &dyn Fn(&NodeStatus) -> bool| {
-        emit(trouble.after(grace_ms).of_nodes(status.nodes_with(|node| node.member && node.alive && has_it(node))));
+        let nodes = status.nodes_with(|node| node.member && node.alive && has_it(node));
+        // Without their network, the locks hang.
+        emit(trouble.after(grace_ms).of_nodes(nodes).outage_if(trouble == Trouble::LockNetwork));
     };
     let has_disks = |node: &NodeStatus| node.flags.contains(NodeFlags::DATA_OK) && node.disks.unreachable.is_empty();
     tell(Trouble::PeerDisk, BRIEF_MS, &|node| node.id != status.node && !has_disks(node));
@@ -255,7 +278,7 @@ fn impaired_nodes(facts: &Facts<'_>, emit: Emit<'_>) {
 /// A fence that is due, that would fail, or that has not held.
 fn fencing(facts: &Facts<'_>, emit: Emit<'_>) {
     let status = facts.status;
-    emit(Trouble::Blocked.after(BRIEF_MS).of_nodes(status.blockers()));
+    emit(Trouble::Blocked.after(BRIEF_MS).of_nodes(status.blockers()).outage());
     let owners = status.nodes.iter().map(|node| node.returned_keys).fold(NodeSet::EMPTY, NodeSet::union);
     emit(Trouble::ReturnedKey.after(BRIEF_MS).of_nodes(owners));
     emit(Trouble::KeptOut.after(BRIEF_MS).of_nodes(status.nodes_with(|node| node.kept_out_ms > 0)));

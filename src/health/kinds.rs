@@ -9,7 +9,7 @@ use crate::base::NodeSet;
 pub enum Severity {
     /// A lasting property of this cluster, which an operator should know. The health stays `ok`.
     Notice = 0,
-    /// Everything runs, but something has failed, or the next fault could not be survived.
+    /// Something has failed, the next fault could not be survived, or an outage is still in its grace time.
     Degraded = 1,
     /// A service or the storage is not available, or data is at risk.
     Critical = 2,
@@ -114,7 +114,7 @@ impl Trouble {
 
     /// A reason of this kind that counts after this time, and is about no particular thing.
     pub const fn after(self, grace_ms: u64) -> Reason {
-        Reason { trouble: self, grace_ms, subjects: 1, service: None }
+        Reason { trouble: self, grace_ms, subjects: 1, service: None, is_outage: false }
     }
 }
 
@@ -129,6 +129,8 @@ pub struct Reason {
     subjects: u64,
     /// The position of the service that it concerns.
     pub service: Option<usize>,
+    /// A service or a shared file system is down or blocked, or the node cannot tell that it works.
+    pub is_outage: bool,
 }
 
 impl Reason {
@@ -151,9 +153,30 @@ impl Reason {
         Reason { service: Some(index), ..self.of(index) }
     }
 
-    /// Does it count for the verdict? `lasting`: see `Onsets::lasting`, which is renewed only once a second.
+    /// Returns this reason as an outage.
+    #[must_use]
+    pub const fn outage(self) -> Reason {
+        self.outage_if(true)
+    }
+
+    /// Returns this reason as an outage, if the condition holds.
+    #[must_use]
+    pub const fn outage_if(self, is_outage: bool) -> Reason {
+        Reason { is_outage, ..self }
+    }
+
+    /// The verdict if this were the only reason. "ok" says that everything runs, so an outage cannot wait for the end
+    /// of its grace time.
+    pub fn weight(self, lasting: &Subjects) -> Severity {
+        if self.counts(lasting) {
+            return self.trouble.severity();
+        }
+        if self.is_outage { Severity::Degraded } else { Severity::Notice }
+    }
+
+    /// Is it an alert, and not pending? `lasting`: see `Onsets::lasting`, which is renewed only once a second.
     pub fn counts(self, lasting: &Subjects) -> bool {
-        // A node without quorum never reports "ok". The grace time of this reason only delays the hooks.
+        // The grace time of a lost quorum only delays the hooks.
         let counts_at_once = self.grace_ms == 0 || self.trouble == Trouble::NoQuorum;
         self.trouble.severity() != Severity::Notice && (counts_at_once || self.has_lasted(lasting))
     }

@@ -3,15 +3,15 @@
 //! compares it with its world. The sentences are in `ui::messages::health`.
 //!
 //! Reasons follow from the present state, never from events. Moves, reboots and failovers pass through states that
-//! would be faults if they lasted, so each reason has a grace time. Until that is over it is *pending*, and does not
-//! count. docs/guide/monitoring.md has a row for each.
+//! would be faults if they lasted, so each reason has a grace time. Until that is over it is *pending*, and pages
+//! nobody. A pending *outage* makes the verdict `degraded` all the same. docs/guide/alerts.md has an entry for each.
 
 mod assess;
 mod facts;
 mod kinds;
 mod onsets;
 
-pub use assess::{PLANNED_MS, assess};
+pub use assess::{PLANNED_MS, assess, state};
 pub use facts::{Facts, HostState};
 pub use kinds::{Reason, Severity, Subjects, Trouble, Troubles};
 pub use onsets::Onsets;

@@ -8,7 +8,7 @@ use super::snapshot::{Leaving, Snapshot};
 use crate::base::{Incarnation, NodeId, Version};
 use crate::config::Demand;
 use crate::config::check::EXAMPLE_KEY;
-use crate::health::{Facts, HostState, Reason, Severity, Subjects, assess};
+use crate::health::{self, Facts, HostState, Reason, Severity, Subjects, assess};
 
 /// The one-line form names at most this many reasons.
 const NAMED_MAX: usize = 3;
@@ -93,31 +93,48 @@ pub fn counted(snapshot: &Snapshot<'_>) -> Subjects {
     counted
 }
 
-/// The verdict and its gravest reasons in one line: `degraded: node2 is offline`. If nothing counts, the pending
+/// The verdict of `status`, `check`, the page and the gauge.
+pub fn state(snapshot: &Snapshot<'_>) -> Severity {
+    health::state(&facts(snapshot), &snapshot.agent.lasting)
+}
+
+/// The verdict and its gravest reasons in one line: `degraded: node2 is offline`. After `ok` the pending
 /// reasons are named, so that `ok` does not contradict the lines below it.
 pub struct Verdict<'a> {
     /// The source of the reasons.
-    pub snapshot: &'a Snapshot<'a>,
-    /// Those that count. For `status` and for a hook they differ, since only the hook waits out a loss of quorum.
-    pub subjects: Subjects,
+    snapshot: &'a Snapshot<'a>,
+    state: Severity,
+    /// Those that have led to this state.
+    subjects: Subjects,
 }
 
 impl<'a> Verdict<'a> {
     /// The verdict that `status` shows.
     pub fn of(snapshot: &'a Snapshot<'a>) -> Verdict<'a> {
-        Verdict { snapshot, subjects: counted(snapshot) }
+        let mut subjects = counted(snapshot);
+        assess(&facts(snapshot), &mut |reason| {
+            if reason.is_outage {
+                subjects.insert(reason);
+            }
+        });
+        Verdict { snapshot, state: state(snapshot), subjects }
+    }
+
+    /// The verdict for a hook, which is told only of the subjects that have outlasted their grace times.
+    pub fn of_lasting(snapshot: &'a Snapshot<'a>, subjects: Subjects) -> Verdict<'a> {
+        Verdict { snapshot, state: subjects.troubles().severity(), subjects }
     }
 }
 
 impl Display for Verdict<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let Verdict { snapshot, subjects: counted } = *self;
-        let is_ok = counted == Subjects::NONE;
+        let Verdict { snapshot, state, subjects } = *self;
+        let is_ok = state == Severity::Notice;
         let mut named = 0;
-        f.write_str(counted.troubles().severity().verdict())?;
+        f.write_str(state.verdict())?;
         for rank in [Severity::Critical, Severity::Degraded] {
             reasons(snapshot, &mut |reason, clause| {
-                if reason.trouble.severity() != rank || !(is_ok || counted.has(reason)) {
+                if reason.trouble.severity() != rank || !(is_ok || subjects.has(reason)) {
                     return Ok(());
                 }
                 named += 1;

@@ -343,6 +343,10 @@ def recorded(lab, page):
     page.click("Grow /storage", "Show the plan")
     page.see("has no GFS2 file system for /storage", within="dialog")
     page.click("Cancel")
+    moving = {"kind": "service-down", "pending": True, "outage": True, "text": "web is moving", "next_step": "Wait."}
+    lab.node1.replay({**answers["status"], "health": {"state": "degraded", "reasons": [moving]}})
+    page.see("Health: degraded")
+    page.see("web is moving")
     lab.node1.sh("rm /run/*.json")
     healthy(page)
 

@@ -279,7 +279,7 @@ impl Hooks {
         for hook in self.hooks.iter_mut().filter(|hook| hook.on.has(Kind::Health) && hook.is_idle()) {
             let Some(page) = hook.pager.due(now_ms, lasting, gravest(snapshot), is_system_up) else { continue };
             let Page { subjects, is_only_for_open_page } = page;
-            let verdict = Verdict { snapshot, subjects };
+            let verdict = Verdict::of_lasting(snapshot, subjects);
             // Pending reasons would make a recovery read like a fault.
             let text: &dyn fmt::Display =
                 if subjects == Subjects::NONE { &Severity::Notice.verdict() } else { &verdict };

@@ -30,7 +30,7 @@ use crate::api::State;
 use crate::base::Version;
 use crate::cluster::Settings;
 use crate::cluster::leaving::Leaving;
-use crate::health::{Onsets, Subjects, Troubles};
+use crate::health::{Onsets, Severity, Subjects, Troubles};
 use crate::ui::level::Level;
 use crate::ui::messages::gate_line;
 use crate::ui::query::{Query, SocketQuery};
@@ -106,13 +106,17 @@ impl Operator {
             self.onsets.update(&facts, source.now_ms);
             let lasting = self.onsets.lasting();
             self.notes.lasting = lasting;
+            let agent = &AgentInfo { lasting, ..*snapshot.agent };
+            let snapshot = &Snapshot { agent, ..*snapshot };
+            // The log must not say "ok" during an outage that is still pending.
+            let is_premature = lasting == Subjects::NONE && health::state(snapshot) != Severity::Notice;
+            let troubles = if is_premature { self.troubles } else { lasting.troubles() };
             // A node that leaves no longer sees the faults, which is not their end.
             if !matches!(source.leaving, Leaving::Asking { .. } | Leaving::Gone) {
-                let agent = &AgentInfo { lasting, ..*snapshot.agent };
-                self.hooks.on_health(&Snapshot { agent, ..*snapshot }, host == Host::Up);
-                news = (lasting.troubles() != self.troubles).then_some(lasting.troubles());
+                self.hooks.on_health(snapshot, host == Host::Up);
+                news = (troubles != self.troubles).then_some(troubles);
             }
-            self.troubles = lasting.troubles();
+            self.troubles = troubles;
             if source.now_ms >= self.gate_line_ms {
                 self.gate_line_ms = source.now_ms + GATE_LINE_MS;
                 gate_line(snapshot).into_iter().for_each(|line| log::info!("{line}"));

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use argh::{ArgsInfo, FromArgs};
 
-use crate::api::report::{Health, Services, Status};
+use crate::api::report::{Health, Reason, Services, Status};
 use crate::api::{Client, Exit, absence, socket};
 use crate::base::sort_short;
 use crate::health::PLANNED_MS;
@@ -57,7 +57,8 @@ fn of_status(status: &Status, services: &Services) -> (Option<Health>, String, S
     let Some(health) = &status.health else {
         return (None, "the agent is of an older version; reboot this node".into(), String::new());
     };
-    let mut reasons: Vec<_> = health.reasons.iter().filter(|it| !it.pending || health.state == Health::Ok).collect();
+    let is_named = |reason: &&Reason| !reason.pending || reason.outage || health.state == Health::Ok;
+    let mut reasons: Vec<_> = health.reasons.iter().filter(is_named).collect();
     sort_short(&mut reasons, |reason| std::cmp::Reverse(reason.health));
     let clauses = reasons.iter().map(|reason| reason.text.as_str()).collect::<Vec<_>>().join("; ");
     let mut text = match health.state {

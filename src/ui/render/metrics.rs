@@ -204,7 +204,8 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
 
 fn health(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     let counted = health::counted(snapshot).troubles();
-    one(out, "health", "0 if ok, 1 if degraded, 2 if critical.", number(counted.severity() as u8))?;
+    one(out, "health", "0 if ok, 1 if degraded, 2 if critical.", number(health::state(snapshot) as u8))?;
+    // Alerting rules page on these at once, so a pending outage is not among them.
     head(out, "health_reason", "1 while a reason of this kind counts for the health.")?;
     Trouble::ALL.iter().filter(|trouble| trouble.severity() != Severity::Notice).try_for_each(|trouble| {
         let (reason, health, value) =

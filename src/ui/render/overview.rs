@@ -2,7 +2,7 @@
 
 use core::fmt::{self, Display, Write};
 
-use super::super::health::{self, counted};
+use super::super::health;
 use super::super::messages::health::{advise, clause};
 use super::super::messages::{Now, WithNames};
 use super::super::remedies::remedy;
@@ -51,7 +51,7 @@ fn lines(part: Part<'_>) -> usize {
 }
 
 fn header(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    let verdict = ["OK", "DEGRADED", "CRITICAL"][counted(snapshot).troubles().severity() as usize];
+    let verdict = ["OK", "DEGRADED", "CRITICAL"][health::state(snapshot) as usize];
     let (cluster, node) = (&snapshot.agent.cluster.name, snapshot.name(snapshot.status.node));
     write!(out, "Cluster {cluster}: {verdict}  (seen from {node}")?;
     if snapshot.agent.clock.date(snapshot.agent.now_ms).is_some() {

@@ -145,13 +145,14 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
 }
 
 fn health_json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
-    json.text("state", health::counted(snapshot).troubles().severity().verdict())?;
+    json.text("state", health::state(snapshot).verdict())?;
     json.list("reasons", |list| {
         health::reasons(snapshot, &mut |reason, clause| {
             list.object("", |json| {
                 json.text("kind", reason.trouble.as_str())?;
                 json.text("health", reason.trouble.severity().verdict())?;
                 json.flag("pending", !reason.counts(&snapshot.agent.lasting))?;
+                json.flag("outage", reason.is_outage)?;
                 json.text("next_step", remedy(reason.trouble).next_step)?;
                 json.text("text", clause)
             })

@@ -131,7 +131,8 @@ fn mounts_are_made_in_their_order_before_the_workload_starts() {
     assert!(printed.starts_with(&format!("{storage} is unmounted; the kernel took ")), "{printed}");
     let unmounted = gate.wait_state("unmounted");
     assert_eq!(unmounted["reason"], "by hand; `quorate mount /storage` mounts it again");
-    assert!(gate.ask(&["check"]).1.contains("/storage is not mounted"));
+    let (code, line, _) = gate.ask(&["check"]);
+    assert!(code != Some(0) && line.contains("/storage is not mounted"), "{line}");
 
     // An admin mounts both again.
     let again = |gate: &Gate, directory: &str| {

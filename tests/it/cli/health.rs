@@ -11,7 +11,7 @@ use quorate::cluster::status::{Stage, Status};
 use quorate::config::hook::{Kind, Kinds};
 use quorate::config::{Address, Hook};
 use quorate::disk::NodeFlags;
-use quorate::health::{Facts, Onsets, Trouble, assess};
+use quorate::health::{Facts, HostState, Onsets, Severity, Subjects, Trouble, assess, state};
 use quorate::ui::health::{Verdict, facts};
 use quorate::ui::render::render;
 use quorate::ui::snapshot::Leaving;
@@ -135,9 +135,103 @@ fn a_reason_counts_when_it_has_outlasted_its_grace_time() {
         let (mut world, mut onsets) = (World::new(), Onsets::NONE);
         assert_eq!(look(&world, &mut onsets, 0), "ok");
         edit(&mut world);
-        let pending = format!("ok, unless this lasts: {}", want.split_once(": ").unwrap().1);
-        let seconds = (0..700).find(|s| look(&world, &mut onsets, 1000 * s) != pending);
+        let clause = want.split_once(": ").unwrap().1;
+        let is_pending = |verdict: String| {
+            verdict == format!("ok, unless this lasts: {clause}")
+                || (want.starts_with("critical") && verdict == format!("degraded: {clause}"))
+        };
+        let seconds = (0..700).find(|s| !is_pending(look(&world, &mut onsets, 1000 * s)));
         assert_eq!((seconds, look(&world, &mut onsets, 700_000)), (Some(*grace_s), (*want).to_owned()));
+    }
+}
+
+/// Checks every outlet of the health in the first moment of a fault, which has to be pending.
+#[track_caller]
+fn assert_at_first(snapshot: &Snapshot<'_>, is_outage: bool, kind: &str) {
+    let agent = &AgentInfo { lasting: Subjects::NONE, ..*snapshot.agent };
+    let show = |topic, form| {
+        let mut text = String::new();
+        render(topic, form, &Snapshot { agent, ..*snapshot }, &mut text).unwrap();
+        text
+    };
+    let status: serde_json::Value = serde_json::from_str(&show(Topic::Status, Form::Json)).unwrap();
+    let (health, state) = (&status["health"], if is_outage { "degraded" } else { "ok" });
+    assert_eq!(health["state"], state, "{health}");
+    let reasons = health["reasons"].as_array().unwrap();
+    let reason = reasons.iter().find(|reason| reason["kind"] == kind).unwrap_or_else(|| panic!("{kind}: {health}"));
+    assert!(reason["pending"] == true && reason["outage"] == is_outage, "{health}");
+
+    let line = status["summary"][0].as_str().unwrap();
+    assert!(line.starts_with(&format!("Health: {state}")) && line.contains(reason["text"].as_str().unwrap()), "{line}");
+    let screen = show(Topic::Status, Form::Text);
+    assert!(screen.lines().next().unwrap().contains(&format!(": {} ", state.to_uppercase())), "{screen}");
+
+    let mut metrics = String::new();
+    answer::answer("metrics", &Snapshot { agent, ..*snapshot }, &mut metrics).unwrap();
+    assert!(metrics.contains(&format!("\nquorate_health {}\n", u8::from(is_outage))), "{kind}");
+    let paging = metrics.lines().find(|line| line.starts_with("quorate_health_reason") && line.ends_with(" 1"));
+    assert_eq!(paging, None, "the rules in alerts.yml would page");
+}
+
+fn with_gfs2(world: &mut World) -> &mut World {
+    world.and(|w| w.status.flags.insert(NodeFlags::HAS_LOCKSPACES))
+}
+
+#[test]
+fn an_outage_is_degraded_from_its_first_moment_and_pages_nobody() {
+    let outages: [(Edit, &str); 13] = [
+        (|w| w.and(|w| w.status.gate_open = None), "not-joined"),
+        (|w| w.is(1, State::Stopped), "service-down"),
+        (|w| w.is(1, State::Starting), "service-down"),
+        (|w| w.is(1, State::Stopping), "service-down"),
+        (|w| w.and(|w| w.report(1).awaits_check = true), "service-down"),
+        (|w| w.and(|w| w.report(1).warning = Some(UNANSWERED)), "service-down"),
+        (|w| w.unable(1, REFUSED).unable(2, REFUSED).unable(3, REFUSED), "service-down"),
+        (|w| w.agreed(Verb::Freeze, None).is(1, State::Stopped), "service-down"),
+        (|w| w.and(|w| w.status.impediment = Some(Impediment::Silent(set(&[1])))), "service-down"),
+        (|w| w.is(1, State::Stopped).is(2, State::Running).and(|w| w.status.nodes[1].alive = false), "broken-link"),
+        (blocked, "blocked"),
+        (|w| with_gfs2(w).and(|w| w.status.disks[0].usable = false), "data-disk"),
+        (|w| with_gfs2(w).and(|w| w.status.stage = Stage::Committed), "view-not-active"),
+    ];
+    for (edit, kind) in outages {
+        edit(&mut World::new()).with_snapshot(|snapshot| assert_at_first(snapshot, true, kind));
+    }
+}
+
+#[test]
+fn a_file_system_that_is_missing_or_grants_no_locks_is_an_outage() {
+    let faults: [fn(&mut HostState); 5] = [
+        |host| host.missing_mounts = 1,
+        |host| host.lacks_boot_marker = true,
+        |host| host.lockspace_waits = true,
+        |host| host.locks_are_stalled = true,
+        |host| host.off_first_network = set(&[2]),
+    ];
+    let mut world = World::new();
+    with_gfs2(&mut world).status.nodes[1].flags.insert(NodeFlags::HAS_LOCKSPACES);
+    for fault in faults {
+        world.with_snapshot(|snapshot| {
+            let mut facts = facts(snapshot);
+            assert_eq!(state(&facts, &Subjects::NONE), Severity::Notice);
+            fault(&mut facts.host);
+            assert_eq!(state(&facts, &Subjects::NONE), Severity::Degraded, "{:?}", facts.host);
+        });
+    }
+}
+
+#[test]
+fn a_fault_beside_which_everything_runs_is_ok_for_its_grace_time() {
+    let faults: [(Edit, &str); 6] = [
+        (|w| off(w, 3), "node-offline"),
+        (|w| w.agreed(Verb::Drain, Some(2)), "standby"),
+        (|w| w.and(|w| w.status.nodes[2].alive = false), "broken-link"),
+        (|w| w.and(|w| w.status.disks[0].usable = false), "data-disk"),
+        (|w| w.and(|w| w.status.stage = Stage::Committed), "view-not-active"),
+        (|w| w.agreed(Verb::Stop, None).is(1, State::Stuck), "service-down"),
+    ];
+    for (edit, kind) in faults {
+        edit(&mut World::new()).with_snapshot(|snapshot| assert_at_first(snapshot, false, kind));
     }
 }
 

@@ -223,6 +223,55 @@ fn an_outage_stays_critical_when_an_earlier_service_is_removed() {
     });
 }
 
+/// The service has nowhere to go. Its alert waits for two minutes, and the health does not.
+#[test]
+fn nothing_says_ok_while_a_drain_keeps_a_service_down() {
+    let operator = Operator::new("ok-while-down");
+    let _agents = operator.0.start_all();
+    let check = |node| operator.0.quorate(node, &["check"]);
+    operator.types("wait --service web", 0, "is running").types("service move web my-vm1 -y", 0, "is running");
+    for node in ["my-vm2", "my-vm3", "my-vm1"] {
+        operator.0.quorate(1, &["node", "drain", node, "--yes"]);
+    }
+    operator.finds_it_on(&[]);
+    for node in 1..=3 {
+        wait_until("the node knows", || check(node).1.contains("service web is not running (waiting)"));
+        let (code, line, _) = check(node);
+        assert!(code == Some(1) && line.starts_with("QUORATE WARNING - service web is not running"), "{line}");
+        let hooks = fs::read_to_string(operator.0.dir.join(format!("my-vm{node}.hooks"))).unwrap();
+        assert!(!hooks.contains("health"), "{hooks}");
+    }
+    operator.types("status", 0, ": DEGRADED").types("status -v", 0, "Health: degraded: service web is not running");
+    operator.types("metrics", 0, "quorate_health 1").types("metrics", 0, "\"service-down\",health=\"critical\"} 0");
+
+    operator.types("node undrain my-vm1", 0, "").types("wait --service web", 0, "is running");
+    operator.types("check", 0, "QUORATE OK");
+}
+
+/// The alert ends while its service is down for a reason that is still pending.
+#[test]
+fn the_log_says_ok_only_when_the_service_is_back() {
+    let operator = Operator::new("ok-in-the-log");
+    let mut agents = operator.0.start_all();
+    operator.types("wait --service web", 0, "is running").types("service move web my-vm1 -y", 0, "is running");
+    let events = || operator.0.quorate(1, &["events"]).1;
+    for node in ["my-vm2", "my-vm3", "my-vm1"] {
+        operator.0.quorate(1, &["node", "drain", node, "--yes"]);
+    }
+    drop(agents.pop());
+    wait_until("the death is logged", || events().contains("Health is degraded (node-offline)"));
+    agents.push(operator.0.start(3));
+    wait_until("the alert has ended", || !operator.0.quorate(1, &["check"]).1.contains("offline"));
+    // The agent has looked at its health several times before it has noticed another death.
+    drop(agents.pop());
+    wait_until("the second death counts", || operator.0.quorate(1, &["check"]).1.contains("offline"));
+    assert!(!events().contains("Health is ok"), "{}", events());
+    agents.push(operator.0.start(3));
+    wait_until("node 3 is back", || !operator.0.quorate(1, &["check"]).1.contains("offline"));
+    operator.types("node undrain my-vm1", 0, "");
+    wait_until("the end is logged", || events().contains("Health is ok"));
+}
+
 /// The command could not see whether a service is stuck on the member that it does not hear.
 #[test]
 fn a_change_of_services_is_refused_behind_a_broken_link() {

@@ -873,7 +873,28 @@ pub(super) fn truth_service_is_still_down_after_a_broken_link() {
     assert!(is_down(&mut world, 3 * S), "the service has got a new grace time");
 }
 
-/// TRUTH: no routine command makes a node say "ok" while a service is down, not even one that renumbers the services.
+/// TRUTH: no grace time lets a node say "ok" about a service that it does not see running.
+pub(super) fn truth_no_node_is_ok_while_a_service_is_down() {
+    type Cause = fn(&mut World);
+    let causes: [(&[u8], Cause); 4] = [
+        (&[2], |world| assert!(world.request_service(node(1), request(Verb::Drain, 2)))),
+        (&[2, 3], |world| assert!(world.request_service(node(1), request(Verb::Move, 3)))),
+        (&[2, 3], |world| world.power_off(node(2))),
+        (&[2], |world| {
+            world.cut(&[node(2)], &[node(3)], true);
+            world.add_defect(Defect::NoLink, set(&[2]), ADDRESS, FOREVER);
+        }),
+    ];
+    for (nodes, cause) in causes {
+        let mut world = shipped(3, true, &[web(nodes)]);
+        world.delay_frames(100 * MS);
+        cause(&mut world);
+        world.judge_health_for(25 * S);
+        holds(&world);
+    }
+}
+
+/// TRUTH: no routine command ends the alert about a service that is down, not even one that renumbers the services.
 pub(super) fn truth_no_command_hides_a_service_that_is_down() {
     type Command = fn(&mut World);
     let commands: [(&str, Command); 7] = [
@@ -894,7 +915,7 @@ pub(super) fn truth_no_command_hides_a_service_that_is_down() {
     for (name, command) in commands {
         let (mut world, mut onsets) = (world.clone(), onsets.clone());
         command(&mut world);
-        assert_eq!(world.time_of_ok(&mut onsets, node(3), 60 * S), 0, "{name}");
+        assert_eq!(world.time_without_alert(&mut onsets, node(3), 60 * S), 0, "{name}");
         assert!(onsets.lasting().troubles().contains(Trouble::ServiceDown), "{name}");
     }
 }

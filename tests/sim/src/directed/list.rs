@@ -538,6 +538,7 @@ macro_rules! each_directed_scenario {
             truth_broken_link_hides_no_service_of_other_nodes,
             truth_service_is_still_down_after_a_broken_link,
             truth_link_is_still_broken_after_a_reboot,
+            truth_no_node_is_ok_while_a_service_is_down,
             truth_no_command_hides_a_service_that_is_down,
             harm_leave_names_the_rival_that_loses_its_last_place,
             harm_move_names_the_rival_that_loses_its_last_place,

@@ -9,7 +9,7 @@ use quorate::base::{DiskSet, NodeId, NodeSet};
 use quorate::cluster::services::spec::ServiceSpec;
 use quorate::cluster::status::progress::{self, Progress};
 use quorate::cluster::status::service::{Condition, ServiceStatus};
-use quorate::health::{Facts, HostState, Onsets, Severity, Trouble, Troubles, assess};
+use quorate::health::{Facts, HostState, Onsets, Severity, Trouble, Troubles, assess, state};
 
 use super::Defect;
 use super::specs::{is_endpoint, is_required, resources_of};
@@ -59,7 +59,7 @@ pub(super) struct Truth {
     spells: BTreeMap<usize, Spell>,
     /// By machine and boot.
     agents: BTreeMap<(usize, u32), Witness>,
-    /// Some node's health was not `ok`.
+    /// Some node has had an alert.
     pub has_paged: bool,
 }
 
@@ -78,9 +78,9 @@ impl World {
         onsets.lasting().troubles()
     }
 
-    /// Lets this time pass, and returns for how much of it `status` on the node would have said `ok`. As in the agent,
+    /// Lets this time pass, and returns for how much of it the node would have had no alert. As in the agent,
     /// `onsets` is renewed once a second, and `status` is asked in between.
-    pub fn time_of_ok(&mut self, onsets: &mut Onsets, node: NodeId, length: Micros) -> Micros {
+    pub fn time_without_alert(&mut self, onsets: &mut Onsets, node: NodeId, length: Micros) -> Micros {
         const STEP: Micros = S / 100;
         let mut ok = 0;
         for step in 1..=length / STEP {
@@ -96,6 +96,16 @@ impl World {
             });
         }
         ok
+    }
+
+    /// Lets this time pass, and judges the health of each node often enough to see the stages of a failover.
+    pub fn judge_health_for(&mut self, length: Micros) {
+        const STEP: Micros = S / 20;
+        let mut truth = Truth::default();
+        for _ in 0..length / STEP {
+            self.run_to(self.now + STEP);
+            self.judge_health(&mut truth);
+        }
     }
 
     fn with_facts(&self, node: NodeId, look: impl FnOnce(&Facts<'_>)) {
@@ -158,6 +168,10 @@ impl World {
         let lasting = onsets.lasting();
         let severity = lasting.troubles().severity();
         truth.has_paged |= severity != Severity::Notice;
+        let says_ok = state(&facts, &lasting) == Severity::Notice;
+        if says_ok && !status.quorate {
+            return Some("is ok without quorum".into());
+        }
         for service in ServiceStatus::all(&status, services.as_ref()?) {
             let index = service.index();
             let spell = truth.spells[&index];
@@ -169,6 +183,10 @@ impl World {
             }
             if !serves && known_for > KNOWN_WITHIN && service.condition() == Condition::Running {
                 return Some(format!("shows service {index} as running, {} s after its end", known_for / S));
+            }
+            // No grace time excuses this. Only a node that has not got the news yet may say "ok".
+            if !serves && says_ok && service.condition() != Condition::Running {
+                return Some(format!("is ok, and service {index} is down ({})", service.condition().as_str()));
             }
             let blind = blind.entry(index).or_default();
             // Behind a broken link, a node only knows that it does not know. The other nodes are critical. Afterwards

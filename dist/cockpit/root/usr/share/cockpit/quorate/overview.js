@@ -55,7 +55,7 @@ export const health = ({ status }) => status.health && h("p",
     state(HEALTH_TONES[status.health.state], `Health: ${status.health.state}`));
 
 function reasons({ health }) {
-    const counted = health?.reasons.filter(reason => !reason.pending) ?? [];
+    const counted = health?.reasons.filter(reason => !reason.pending || reason.outage) ?? [];
     return counted.length > 0 && notice(HEALTH_TONES[health.state], `The cluster is ${health.state}`,
         counted.map(reason => [h("p", `${reason.text}. [${reason.kind}]`), hint(reason.next_step)]));
 }
