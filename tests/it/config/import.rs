@@ -80,6 +80,16 @@ fn become_cluster(nodes: &[&str], inside: &str) -> (Cluster, String) {
 
 const DISK: &str = "<fencedevices><fencedevice agent=\"fence_scsi\" name=\"pr\" devices=\"/dev/sdb\"/></fencedevices>";
 
+/// Many init scripts exit with 0 from a `stop` that has not ended their daemon.
+#[test]
+fn the_stop_of_an_imported_script_needs_a_proof() {
+    let rm = r#"<rm><service name="db"><script name="db" file="/etc/init.d/db"/></service></rm>"#;
+    let (cluster, notes) = become_cluster(&["n1", "n2"], &format!("{DISK}{rm}"));
+    let service = cluster.services.iter().next().unwrap();
+    assert_eq!(service.resources.iter().map(|resource| resource.trust_stop).collect::<Vec<_>>(), [false]);
+    assert!(notes.contains("Set trust_stop = true only where status cannot say"), "{notes}");
+}
+
 #[test]
 fn imported_nodes_keep_their_names() {
     let names = ["db_west_1", "db-west-2", "db.west.3"];

@@ -343,11 +343,11 @@ impl<'a> Import<'a> {
             }
             "script" => {
                 self.note_once(
-                    "As under rgmanager, a script is asked for its status only on the owner, and its stop action is \
-                     trusted; remove trust_stop where status exits with 3 after a stop. It got at least 10 minutes for \
-                     each operation.",
+                    "Unlike rgmanager, quorate asks a script for its status after a stop, and on the standbys too. Set \
+                     trust_stop = true only where status cannot say \"not running\", as when it always exits with 0. \
+                     A script got at least 10 minutes for each operation.",
                 );
-                table("program", &[("program", Some(get("file")?))]) + "\ntrust_stop = true"
+                table("program", &[("program", Some(get("file")?))])
             }
             _ => self.daemon(element).or_else(|| self.nfs(element, above))?,
         })
