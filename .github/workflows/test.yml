@@ -22,6 +22,9 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - run: rustup component add clippy rustfmt
       - run: .ci/run
       - run: cargo xtask test rustdoc

@@ -8,6 +8,7 @@ use fs_err as fs;
 
 use super::Tier::{self, Always, OnRequest, Subject};
 use super::results::{self, Count};
+use super::scripts;
 use super::skips::Skips;
 use crate::build::{self, BINARY_BYTES_MAX};
 use crate::package::{deb, rpm};
@@ -40,6 +41,7 @@ const fn computation(name: &'static str, tier: Tier, run: fn() -> Result<Count>)
 pub const CHECKS: &[Check] = &[
     check("packages", Always, packages),
     check("format", Always, || cargo(&["fmt", "--all", "--check"])),
+    check("scripts", Always, scripts::lint),
     computation("lint", Always, lint),
     computation("no_std", Always, no_std),
     // Before the unit tests, some of which would build it while others measure times.

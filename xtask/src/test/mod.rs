@@ -2,6 +2,7 @@
 
 mod checks;
 mod results;
+mod scripts;
 pub mod skips;
 pub mod subjects;
 mod system;
