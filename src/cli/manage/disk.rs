@@ -9,8 +9,8 @@ use crate::base::limits::DATA_DISKS_MAX;
 use crate::cli::setup::propose::{self, resolve};
 use crate::cli::setup::storage::check_shared;
 use crate::cli::setup::survey::uses_of;
-use crate::cli::setup::{Action, Plan, SetupCommand, Step, Survey, volumes};
-use crate::config::device::{DiskName, lun_of, same_lun};
+use crate::cli::setup::{SetupCommand, Survey, volumes};
+use crate::config::device::{DiskName, same_lun};
 use crate::config::service::Kind;
 use crate::config::{Cluster, Service};
 use crate::ui::disk_changes::find_disk;
@@ -62,18 +62,14 @@ impl AddDisk {
         session.refuse_other_changes(&|written, installed| disregard_disk(written, installed, &device))?;
         let known = written.disks().find(|(_, disk)| same_lun(&disk.device, &device)).map(|(index, _)| index);
         let name = DiskName(known.or(free_index(&written)).ok_or("The cluster has 64 data disks already.".to_owned())?);
-        let mut test = Vec::new();
         if known.is_none() {
-            test = examine(&mut session, &device)?;
+            examine(&mut session, &device)?;
             let table = json!({ "id": name.0 + 1, "device": device });
             session
                 .source
                 .edit(&|tables| tables["data"].as_array_mut().into_iter().for_each(|it| it.push(table.clone())));
         }
         session.converge(SetupCommand::default());
-        // The test needs the maps, and has to precede the change of any setting.
-        let at = session.plan.steps.iter().position(|step| step.is_routine).unwrap_or(0);
-        session.plan.steps.splice(at..at, test);
         if let Some(service) = &self.service {
             session.plan.warn(format!("A second change then adds {name} to the disks of service {service}."));
         }
@@ -145,8 +141,8 @@ fn disregard_disk(written: &mut Cluster, installed: &mut Cluster, device: &str) 
     }
 }
 
-/// Refuses a disk that is not shared, or that somebody else uses. Returns the step that tests its reservations.
-fn examine(session: &mut Session, device: &str) -> Result<Vec<Step>, Stop> {
+/// Refuses a disk that is not shared, or that somebody else uses.
+fn examine(session: &mut Session, device: &str) -> Result<(), Stop> {
     if session.cluster.devices().any(|own| same_lun(own, device)) {
         return Err(format!("{device} is the quorum disk. Name another disk.").into());
     }
@@ -171,19 +167,7 @@ fn examine(session: &mut Session, device: &str) -> Result<Vec<Step>, Stop> {
             .into());
         }
     }
-    let (own, unit, mut test) = (&machines[0], lun_of(device).0, Plan::default());
-    let path = own.title(unit);
-    match (own.volume(unit), machines.get(1)) {
-        (Some(volume), Some(other)) if volume.is_blank() => {
-            let command = format!("quorate check-disk {path} --with {}", other.host);
-            test.on(0, &format!("Test the reservations of {path}"), Action::CheckDisk(unit.into()), command);
-        }
-        (volume, _) => {
-            let contents = volume.map_or_default(|volume| volume.contents());
-            session.plan.warn(format!("{path} holds {contents}. That is kept, and the reservations are not tested."));
-        }
-    }
-    Ok(test.steps)
+    Ok(())
 }
 
 /// A service without the key `disks` may use all of them.

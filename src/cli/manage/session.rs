@@ -183,7 +183,8 @@ impl Session {
     /// Lets setup plan the way to `source`. `setup` has the further options.
     pub fn converge(&mut self, setup: SetupCommand) {
         let is_off = [setup.is_off.clone(), self.off.clone()].concat();
-        let setup = SetupCommand { yes: true, json: self.consent.json, is_off, ..setup };
+        let Consent { dry_run, yes, json } = self.consent;
+        let setup = SetupCommand { dry_run, yes, json, is_off, ..setup };
         self.goal = setup.plan(&self.hosts, &Origin::File(self.source.0.clone()), &mut self.plan);
         if !self.plan.is_refused() {
             setup.show_configuration(&self.consent.report(), &self.hosts.surveys[0], &self.goal);

@@ -137,6 +137,10 @@ done
 
 [ -z "$agent" ] || fact "gate $(quorate gate --json)"
 [ -z "$agent" ] || fact "nodes $(quorate nodes --json)"
+[ -z "$agent" ] || fact "data-disks $(quorate keys --json)"
+for result in /run/quorate/tested/*; do
+	[ ! -e "$result" ] || fact "tested ${result##*/} $(cat "$result")"
+done
 [ -z "$agent" ] || quorate wait --disks --timeout 0 || [ $? != 7 ] || echo disk-pending
 service=$(sed -n 's/^# setup: service = \([^:]*\):.*/\1/p' /etc/quorate/cluster.toml)
 if [ -n "$agent" ] && [ -n "$service" ]; then

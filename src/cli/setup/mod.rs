@@ -6,6 +6,7 @@
 pub(super) mod amend;
 pub(super) mod checks;
 pub(super) mod consent;
+mod disk_tests;
 mod dlm_guard;
 pub(super) mod hosts;
 mod joiners;

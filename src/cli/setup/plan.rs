@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use super::amend::{self, node_of};
 use super::checks::{self, VERSION, has_other_key};
+use super::disk_tests::{self, DiskTests};
 use super::joiners::Joiners;
 use super::options::{SetupCommand, Start};
 use super::propose::{self, Ask, Choices};
@@ -19,7 +20,6 @@ use crate::cli::remote::quote;
 use crate::cluster::Settings;
 use crate::cluster::votes::{expected, quorum, votes_of};
 use crate::config::check::secret_key;
-use crate::config::device::lun_of;
 use crate::config::mount::uses_dlm;
 use crate::config::{Cluster, change};
 use crate::disk::Expect;
@@ -62,12 +62,11 @@ pub fn decide(options: &SetupCommand, machines: &[Survey], origin: &Origin, ask:
             // Answers would be in vain, and the proposals suffice to find the remaining mistakes.
             let ask: Ask<'_> = if plan.is_refused() { &|_, proposal| proposal.into() } else { ask };
             let choices = propose::choose(options, machines, ask, plan);
-            Goal {
-                source: propose::write(&choices, options.max_pause, machines, keys),
-                choices,
-                is_new: true,
-                ..Goal::default()
+            let mut source = propose::write(&choices, options.max_pause, machines, keys);
+            if let Some(disk) = choices.data.first() {
+                disk_tests::add_known_settings(&machines[0], disk, &mut source);
             }
+            Goal { source, choices, is_new: true, ..Goal::default() }
         }
         Origin::File(text) => amended(options, machines, Source(text.clone()), plan),
     };
@@ -101,7 +100,8 @@ pub fn decide(options: &SetupCommand, machines: &[Survey], origin: &Origin, ask:
         Ok(cluster) => {
             if options.output.is_none() {
                 let own_source = goal.own_source.as_ref();
-                Planner { options, machines, cluster: &cluster, source: &goal.source, own_source, storage }.plan(plan);
+                let source = &goal.source;
+                Planner { options, machines, cluster: &cluster, source, own_source, storage }.plan(ask, plan);
             }
             goal.cluster = Some(cluster);
         }
@@ -149,7 +149,7 @@ impl Planner<'_> {
     /// The file is saved before any disk is written, so that a second run has the same keys. It is compiled only after
     /// that, so that no reboot starts an agent on unformatted disks. A running cluster gets the file on all nodes
     /// before any agent takes it: it may have a new secret, and this machine may die.
-    fn plan(&self, plan: &mut Plan) {
+    fn plan(&self, ask: Ask<'_>, plan: &mut Plan) {
         let disk_steps = std::mem::take(&mut plan.steps);
         let writes = |format| disk_steps.iter().any(|step| step.action == Action::Format(format));
         self.check_changes(writes(Format::Qdisk), plan);
@@ -159,7 +159,8 @@ impl Planner<'_> {
         self.joiners().check(plan);
         self.joiners().prepare(plan);
         multipath::make_maps(self.machines, self.cluster, plan);
-        self.check_disk(plan);
+        let (machines, source, is_dry_run) = (self.machines, self.source, self.options.dry_run);
+        DiskTests { machines, source, ask, is_dry_run }.plan(self.cluster, plan);
         self.joiners().add_journals(self.cluster, self.options.remount, plan);
         system::adapt(self.machines, self.cluster, plan);
         let is_running = self.machines.iter().any(|machine| machine.has("member"));
@@ -268,11 +269,16 @@ impl Planner<'_> {
         }
     }
 
+    fn gets_package(&self, machine: &Survey) -> bool {
+        !machine.has("quorate") || (self.options.package.is_some() && machine.one("quorate") != VERSION)
+    }
+
     fn install(&self, plan: &mut Plan) {
         let given = self.options.package.as_deref();
-        let needs =
-            |machine: &Survey| !machine.has("quorate") || (given.is_some() && machine.one("quorate") != VERSION);
+        let needs = |machine: &Survey| self.gets_package(machine);
         let Some(names) = names(self.machines, &needs) else { return };
+        // The package depends on it, and neither dpkg nor rpm fetches anything.
+        system::require(self.machines, "nft", "nftables", &needs, plan);
         if given.is_none() && !self.machines[0].has("packaged") {
             plan.refuse(format!("quorate is not installed on {names}. Name its .deb or .rpm with --package."));
         } else if given.is_none() {
@@ -303,7 +309,7 @@ impl Planner<'_> {
             ("mkfs.ext4", "e2fsprogs", &|machine| service.is_some() && !is_xfs && needs_ext4(machine)),
             ("mkfs.xfs", "xfsprogs", &|_| *is_xfs),
             ("mkfs.gfs2", "gfs2-utils", &|_| gfs2.is_some()),
-            ("nft", "nftables", &|machine| self.may_use_dlm() && !machine.has("member")),
+            ("nft", "nftables", &|machine| self.may_use_dlm() && !machine.has("member") && !self.gets_package(machine)),
         ];
         for (program, package, is_needed) in tools {
             system::require(self.machines, program, package, is_needed, plan);
@@ -318,20 +324,6 @@ impl Planner<'_> {
             let add = format!("[ ! -e /etc/lvm/devices/system.devices ] || lvmdevices --adddev {}", machine.path(data));
             (machine.config.is_empty() && !machine.disk(data).is_empty()).then(|| add + "\npvscan --cache")
         });
-    }
-
-    /// The test writes to the disk, so it is made only on a blank one.
-    fn check_disk(&self, plan: &mut Plan) {
-        let [own, other, ..] = self.machines else { return };
-        let unit = lun_of(&self.cluster.data[0].device).0;
-        let (path, is_blank) = (own.title(unit), own.volume(unit).is_some_and(|volume| volume.is_blank()));
-        let command = format!("quorate check-disk {path} --with {}", other.host);
-        let is_known = own.installed().is_some_and(|installed| installed.data == self.cluster.data);
-        if is_blank && !is_known && !self.machines.iter().any(|machine| machine.has("agent")) {
-            plan.on(0, &format!("Test the reservations of {path}"), Action::CheckDisk(unit.into()), command);
-        } else if self.storage.is_new {
-            plan.warn(format!("The data on {path} is kept, so its reservations are not tested. See `{command}`."));
-        }
     }
 
     fn allow(&self, machine: &Survey) -> Option<String> {

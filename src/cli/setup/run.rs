@@ -10,7 +10,7 @@ use super::step::{Action, Plan, Problem, Step};
 use super::storage::Storage;
 use super::survey::Survey;
 use super::volumes::{self, NewFileSystem, Volumes};
-use super::{lock, outages};
+use super::{disk_tests, lock, outages};
 use crate::cli::disk::check_disk;
 use crate::cli::rolling::{Round, Task};
 use crate::cli::tasks;
@@ -43,7 +43,7 @@ pub(in crate::cli) fn steps(steps: &[Step], hosts: &Hosts, goal: &mut Goal, repo
 fn one(step: &Step, hosts: &Hosts, goal: &mut Goal, report: &Report) -> Result<(), String> {
     let run = |goal: &Goal| commands(step, hosts, goal, report).map(drop);
     match &step.action {
-        Action::CheckDisk(disk) => test_disk(disk, hosts, goal, report),
+        Action::CheckDisk { disk, is_blank } => test_disk(disk, *is_blank, hosts, goal, report),
         Action::Format(_) => expect_format(Some(step), hosts, goal).and_then(|()| run(goal)),
         Action::Reboot => run(goal).and_then(|()| await_reboot(step.commands[0].0, hosts, report)),
         Action::LengthenTimeouts if let Some(text) = outages::why_not_to_wait(&*goal.source.cluster()?) => {
@@ -182,8 +182,10 @@ fn expect_format(expected: Option<&Step>, hosts: &Hosts, goal: &Goal) -> Result<
 }
 
 /// Tests the reservations, and puts the settings that the disk needs into a new configuration.
-fn test_disk(disk: &str, hosts: &Hosts, goal: &mut Goal, report: &Report) -> Result<(), String> {
-    let result = check_disk::check(disk, &hosts.links[1], false).map_err(|(_, why)| why)?;
+fn test_disk(disk: &str, is_blank: bool, hosts: &Hosts, goal: &mut Goal, report: &Report) -> Result<(), String> {
+    let result = check_disk::check(disk, &hosts.links[1], !is_blank).map_err(|(_, why)| why)?;
+    // After a write to a disk, udev reads its partitions again, and their devices vanish meanwhile.
+    tasks::all(hosts.links[..2].iter().map(async |link| link.run("udevadm settle --timeout 30", 60).await));
     let verdict = result.verdict();
     if !result.usable() {
         return Err(format!(
@@ -192,21 +194,19 @@ fn test_disk(disk: &str, hosts: &Hosts, goal: &mut Goal, report: &Report) -> Res
             hosts.links[1].name()
         ));
     }
-    let mut table = String::new();
+    let mut lines = Vec::new();
     for (setting, reason) in result.settings() {
-        if goal.source.0.lines().any(|line| line.trim_start().starts_with(setting)) {
+        if disk_tests::has_setting(&goal.source, setting) {
             continue;
         }
         let text = format!("This disk needs {setting} ({reason}).");
         if !goal.is_new {
             return Err(format!("{text} Write that under [fencing] in {SOURCE}."));
         }
-        table += &format!("{setting} # {reason}\n");
+        lines.push(format!("{setting} # {reason}"));
         report.problem(&Problem { fatal: false, text: format!("{text} It is now in the configuration.") });
     }
-    if !table.is_empty() {
-        goal.source.0 += &format!("\n# As found by `quorate disk test`.\n[fencing]\n{table}");
-    }
+    disk_tests::add_settings(&lines, &mut goal.source);
     Ok(())
 }
 

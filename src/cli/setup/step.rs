@@ -36,7 +36,12 @@ pub enum Action {
     /// They get the text that this machine keeps, which may lack the version.
     SendOwnSource,
     /// `check-disk` runs on this disk within this process, which has the connection.
-    CheckDisk(String),
+    CheckDisk {
+        /// Its `wwid:` name.
+        disk: String,
+        /// The test refuses the disk unless it is still blank.
+        is_blank: bool,
+    },
     /// The command overwrites a disk. It runs only if a new survey of all machines still calls for it.
     Format(Format),
     /// The commands run unless `check-disk` has meanwhile found a reason to keep the short timeouts.

@@ -134,6 +134,31 @@ fn a_disk_is_added_and_removed() {
 }
 
 #[test]
+fn a_disk_with_data_is_added_only_after_a_test() {
+    let Some(Running { machines, .. }) = &running("a_disk_with_data_is_added") else { return };
+    machines.attach();
+    machines.run("n1", "mkfs.ext4 -q sdd; cp sdd before");
+    machines.expect("disk add wwid:naa.sdd --yes", 1, &["only on your word"]);
+    machines.run("n1", "cp /etc/quorate/cluster.toml /etc/saved; sed -i /^version/d /etc/template");
+    machines.run("n1", r#"printf '[[data]]\ndevice = "wwid:naa.sdd"\n' >>/etc/template"#);
+    machines.play(1, &["only on your word"]);
+    machines.run("n1", "cp /etc/saved /etc/quorate/cluster.toml");
+
+    // The machines have no terminals of their own.
+    let typed = |answers: &str| {
+        let script =
+            format!("printf '{answers}' | script -qec 'bin/ssh n1 \"quorate disk add wwid:naa.sdd\"' /dev/null");
+        let output = Command::new("sh").args(["-c", &script]).current_dir(&machines.0.0).output().unwrap();
+        (output.status.code(), String::from_utf8(output.stdout).unwrap())
+    };
+    let (code, output) = typed(r"\n");
+    assert!(code == Some(1) && output.contains("no machine uses the disk?"), "{output}");
+    let (code, output) = typed(r"yes\nyes\n");
+    assert!(code == Some(0) && output.contains("] Test the reservations"), "{output}");
+    assert!(machines.run("n2", "cmp sdd before && quorate disk list").contains("data2 (wwid:naa.sdd): in use"));
+}
+
+#[test]
 fn a_new_secret_replaces_the_old_one() {
     let Some(Running { machines, .. }) = &running("a_new_secret_replaces") else { return };
     let secret = || machines.run("n2", "grep ^key /etc/quorate/cluster.toml | cut -d'\"' -f2");

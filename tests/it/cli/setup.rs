@@ -431,6 +431,30 @@ fn a_disk_that_cannot_abort_gets_its_setting() {
 }
 
 #[test]
+fn a_disk_with_data_that_cannot_fence_is_not_adopted() {
+    let Some(machines) = Machines::new("a_disk_with_data_that_cannot_fence") else { return };
+    let disk = EmuDisk::open(&machines.0.0.join("sdb"), 9).unwrap();
+    let setup = format!("{SETUP} --data wwid:naa.sdb --qdisk wwid:naa.sdc --yes");
+    let test = "quorate disk test wwid:naa.sdb --with n2 --force";
+    machines.run("n1", "mkfs.ext4 -q sdb; cp sdb before");
+    machines.expect(&setup, 1, &["only on your word", "quorate disk test /dev/sdb --with n2 --force"]);
+
+    machines.run("n1", test);
+    // The target takes both machines for one initiator.
+    machines.run("n2", r#"echo 'set -- "$(printf %s "$1" | sed "s/ 2 any/ 1 any/")"' >/etc/login"#);
+    machines.run("n1", &format!("! {test}"));
+    machines.expect(&setup, 1, &["only on your word"]);
+    assert_eq!(machines.file("n1"), None);
+
+    machines.run("n2", "rm /etc/login");
+    disk.change(|target| *target = Personality::Tgt.target()).unwrap();
+    machines.run("n1", test);
+    machines.expect(&setup, 0, &[]);
+    assert!(machines.file("n3").unwrap().contains("abort = \"preferred\""));
+    machines.run("n1", "cmp sdb before");
+}
+
+#[test]
 fn config_new_only_writes_the_file() {
     let Some(machines) = Machines::new("config_new_only_writes_the_file") else { return };
     machines.expect("config new anna@n2 n3 --yes", 0, &["Wrote /etc/quorate/cluster.toml"]);

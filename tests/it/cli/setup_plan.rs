@@ -48,6 +48,7 @@ impl World {
             ("saved", _) => {
                 let text = self.decide("").0.source.0;
                 self.change(&format!("1 +source {}", hex(&Sha256::digest(&text))));
+                self.change("1 +tested wwid:naa.b");
                 self.file = Some(text);
             }
             ("split", _) => self.change_all(

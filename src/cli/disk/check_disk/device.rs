@@ -48,8 +48,8 @@ pub struct Device {
     /// Its directory in sysfs; `None` if it is emulated.
     dir: Option<PathBuf>,
     file: BlockFile,
-    /// The claim on the multipath map of which `file` is a path.
-    _map: Option<BlockFile>,
+    /// The claims on the multipath map of which `file` is a path, or on its partitions.
+    _map: Vec<BlockFile>,
     backend: Backend,
 }
 
@@ -61,24 +61,35 @@ fn needs_force(contents: &dyn std::fmt::Display) -> Failure {
     (Exit::No, why)
 }
 
+fn claim(path: &Path) -> Result<BlockFile, Failure> {
+    BlockFile::open(path, Access::Exclusive).map_err(|error| match error.errno() {
+        Some(Errno::BUSY) => {
+            (Exit::No, "the disk is in use: mounted, or held by LVM, md, swap or another `disk test`".into())
+        }
+        Some(Errno::ACCESS | Errno::PERM) => (Exit::Permission, error.to_string()),
+        _ => failure(error),
+    })
+}
+
+/// The directories in sysfs of the devices that must be free if a map is unused. The partitions of a map are maps
+/// themselves (kpartx), which have claimed it even while nothing uses them.
+fn tops_of(map: PathBuf) -> Vec<PathBuf> {
+    let holders: Vec<PathBuf> = wwid::entries(&map.join("holders")).collect();
+    let is_partition = |dir: &PathBuf| wwid::attribute(dir, "dm/uuid").is_some_and(|uuid| uuid.starts_with("part"));
+    if !holders.is_empty() && holders.iter().all(is_partition) { holders } else { vec![map] }
+}
+
 impl Device {
     /// Claims the disk. A regular file is an emulated disk, which is used as this nexus.
     pub fn claim(path: PathBuf, nexus: u32) -> Result<Device, Failure> {
         let dir = scan::units(&path).pop();
-        let map = scan::multipath_map(&path)
-            .and_then(|_| wwid::entries(&dir.as_ref()?.join("holders")).next())
-            .map(device_of);
-        let claim =
-            BlockFile::open(map.as_ref().unwrap_or(&path), Access::Exclusive).map_err(|error| match error.errno() {
-                Some(Errno::BUSY) => {
-                    (Exit::No, "the disk is in use: mounted, or held by LVM, md, swap or another `disk test`".into())
-                }
-                Some(Errno::ACCESS | Errno::PERM) => (Exit::Permission, error.to_string()),
-                _ => failure(error),
-            })?;
+        let map = scan::multipath_map(&path).and_then(|_| wwid::entries(&dir.as_ref()?.join("holders")).next());
         let (file, _map) = match map {
-            Some(_) => (BlockFile::open(&path, Access::Write).map_err(failure)?, Some(claim)),
-            None => (claim, None),
+            Some(map) => {
+                let claims = tops_of(map).into_iter().map(|top| claim(&device_of(top))).collect::<Result<_, _>>()?;
+                (BlockFile::open(&path, Access::Write).map_err(failure)?, claims)
+            }
+            None => (claim(&path)?, Vec::new()),
         };
         if file.disk_bytes() < HEAD_BYTES {
             return Err((Exit::Device, "the disk is smaller than 1 MiB".into()));
@@ -246,4 +257,26 @@ fn is_of_an_agent(path: &Path) -> Result<bool, Failure> {
         }
     }
     Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn only_its_own_partitions_may_hold_an_unused_map() {
+        let map = std::env::temp_dir().join(format!("quorate-tops-{}", std::process::id()));
+        let hold = |name: &str, uuid: &str| {
+            fs::create_dir_all(map.join("holders").join(name).join("dm")).unwrap();
+            fs::write(map.join("holders").join(name).join("dm/uuid"), uuid).unwrap();
+        };
+        assert_eq!(tops_of(map.clone()), [map.as_path()]);
+        hold("dm-1", "part1-mpath-36001");
+        assert_eq!(tops_of(map.clone()), [map.join("holders/dm-1")]);
+        hold("dm-2", "LVM-abc");
+        assert_eq!(tops_of(map.clone()), [map.as_path()], "the claim on the map fails");
+        fs::remove_dir_all(&map).unwrap();
+    }
 }
