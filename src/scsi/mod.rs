@@ -114,12 +114,15 @@ pub struct SlowAbort {
     /// No other abort is answered before this one has ended. Known of Linux's target only (`pr_sem` in
     /// drivers/nvme/target/pr.c).
     pub in_order: bool,
+    /// The longest time for which the target keeps the commands of a host that is silent.
+    pub silent_host_ms: u32,
 }
 
 impl SlowAbort {
     /// A target gives up a frozen host after at most twice its keep-alive time. 30 s is Linux's own timeout for I/O.
     pub fn new(keep_alive_s: u32, in_order: bool) -> SlowAbort {
-        SlowAbort { within_ms: keep_alive_s.saturating_mul(3000).max(30_000), in_order }
+        let within_ms = keep_alive_s.saturating_mul(3000).max(30_000);
+        SlowAbort { within_ms, in_order, silent_host_ms: keep_alive_s.saturating_mul(2000) }
     }
 }
 

@@ -118,13 +118,14 @@ mod tests {
             fs::write(root.join(file), format!("{text}\n")).unwrap();
         };
         write("model", "Amazon Elastic Block Store");
-        assert_eq!(connection(&root).unwrap(), (None, SlowAbort { within_ms: 30_000, in_order: false }));
+        assert_eq!(connection(&root).unwrap(), (None, SlowAbort::new(0, false)));
         write("model", "Linux     ");
         for (controller, keep_alive) in [("nvme0", "5"), ("nvme1", "20")] {
             write(&format!("{controller}/kato"), keep_alive);
             write(&format!("{controller}/hostid"), "aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa");
         }
-        assert_eq!(connection(&root).unwrap(), (Some([0xaa; 16]), SlowAbort { within_ms: 60_000, in_order: true }));
+        let slow_abort = SlowAbort { within_ms: 60_000, in_order: true, silent_host_ms: 40_000 };
+        assert_eq!(connection(&root).unwrap(), (Some([0xaa; 16]), slow_abort));
         write("nvme1/hostid", "bbbbbbbb-aaaa-aaaa-aaaa-aaaaaaaaaaaa");
         assert!(connection(&root).unwrap_err().to_string().contains("different NVMe host IDs"));
         write("io_timeout", "240");
@@ -143,7 +144,10 @@ mod tests {
         {
             fs::write(unit.join("queue/io_timeout"), write_ms.to_string()).unwrap();
             let (Namespace { capabilities, .. }, timeout_ms) = describe(&unit, rescap).unwrap();
-            assert_eq!(capabilities.slow_abort, Some(SlowAbort { within_ms: 30_000, in_order: false }));
+            assert_eq!(
+                capabilities.slow_abort,
+                Some(SlowAbort { within_ms: 30_000, in_order: false, silent_host_ms: 0 })
+            );
             assert_eq!((capabilities.ptpl_capable, capabilities.write_exclusive_registrants_only), (ptpl, wero));
             assert_eq!(timeout_ms, want_ms);
         }

@@ -7,11 +7,14 @@ use crate::scsi::nvme::command::{Command, Opcode, Status, type_number, type_of};
 use crate::scsi::nvme::report::HostId;
 use crate::scsi::{Capabilities, PrError, PrOutcome, SlowAbort};
 
+/// Linux's default.
+const KEEP_ALIVE_S: u32 = 5;
+
 impl Target {
     /// Executes a request through the product's encoding and decoding of NVMe.
     pub(super) fn ask_nvme(&mut self, nexus: u32, request: Request) -> PrOutcome {
         let linux = self.personality == Personality::Nvmet;
-        let slow_abort = Some(SlowAbort::new(0, linux));
+        let slow_abort = Some(SlowAbort::new(KEEP_ALIVE_S, linux));
         let capabilities = Capabilities { slow_abort, ..self.capabilities.unwrap_or_default() };
         let namespace = Namespace { capabilities, host: linux.then(|| host_id(nexus)) };
         namespace.ask(request, &mut |command, data| Some(self.serve_nvme(nexus, command, data)))

@@ -13,6 +13,8 @@ use crate::rng::Rng;
 const APPLIES_STREAM: u64 = 0x5157_4f52_4d00_0059;
 /// Selects the seeds whose disks behave as on Hyper-V or Azure.
 const HYPERV_STREAM: u64 = 0x5157_4f52_4d00_005a;
+/// Twice the keep-alive time of the simulated NVMe hosts.
+const SILENT_HOST_MS: u32 = 10_000;
 /// Selects the number of lockspaces of a seed.
 const LOCKS_STREAM: u64 = 0x5157_4f52_4d00_0005;
 const OPERATORS_STREAM: u64 = 0x5157_4f52_4d00_0006;
@@ -357,6 +359,9 @@ impl Options {
             self.personality = Personality::Scst;
         }
         self.named_by_wwid = rng.coin();
+        if self.personality == Personality::Nvme && rng.below(3) == 0 {
+            self.target_aborts = false;
+        }
     }
 
     /// Undoes `draw_media`, for a seed that has shown a bug without those draws.
@@ -368,7 +373,8 @@ impl Options {
         if self.personality == Personality::Scst {
             self.personality = Personality::Spc4;
         }
-        Options { named_by_wwid: true, ..self }
+        self.target_aborts |= self.personality == Personality::Nvme;
+        Options { named_by_wwid: true, unfenced_mounts: false, ..self }
     }
 
     /// The longest time that a fence waits for queued writes if no command fails.
@@ -376,7 +382,10 @@ impl Options {
         let is_timed = self.personality == Personality::Lio || !self.target_aborts;
         // An abort that waits for a slow write may time out, and then a timer decides.
         let abort_ms = if self.slow_writes > 0 { self.timing.io_timeout_ms + ABORT_MS } else { 0 };
-        let queued_writes_ms = if is_timed || !self.trust_abort { self.queued_writes_ms } else { 0 };
+        let mut queued_writes_ms = if is_timed || !self.trust_abort { self.queued_writes_ms } else { 0 };
+        if is_timed && self.personality.is_nvme() {
+            queued_writes_ms += SILENT_HOST_MS;
+        }
         u64::from(if is_timed { queued_writes_ms } else { queued_writes_ms.max(abort_ms) }) * MS
     }
 

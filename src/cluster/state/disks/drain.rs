@@ -76,11 +76,12 @@ impl Drain {
         self.needs_abort_timer |= self.due;
     }
 
-    /// Is the abort of every writer known to have ended on this disk, or does its target answer aborts in order?
+    /// Do aborts cover all queued writes, and have they ended on this disk? `rules::aborts` sees to the latter on a
+    /// target that answers aborts in order.
     fn aborts_have_ended(&self, disk: &DataDisk) -> bool {
         let is_aborted = |node: NodeId| disk.abort_has_ended(node, self.writers.of(node));
         let mut nodes = (0..self.writers.0.len()).filter_map(NodeId::from_index);
-        disk.slow_abort().is_some_and(|slow| slow.in_order) || (!self.needs_abort_timer && nodes.all(is_aborted))
+        !self.needs_abort_timer && (disk.slow_abort().is_some_and(|slow| slow.in_order) || nodes.all(is_aborted))
     }
 }
 

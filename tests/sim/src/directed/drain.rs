@@ -343,13 +343,15 @@ pub(super) fn i4_timer_of_an_earlier_term_is_void() {
 
 /// The reservation is released by hand just after the abort, so the victim can write without a key.
 pub(super) fn i4_no_abort_ends_writes_without_a_reservation() {
-    let (mut world, leader, others) = all_in(Options::calm(2, true));
-    world.hold_answer(leader, fences);
-    world.pause(others[0], false);
-    reach(&mut world, "the abort has ended", |world| world.holds_some(leader));
-    world.release_reservation(0);
-    world.release_held(leader);
-    assert!(check_activation(&mut world, &[leader]) > 9 * S, "activated without a wait");
+    for (personality, wait) in [(Personality::Spc4, 9 * S), (Personality::Nvmet, 29 * S)] {
+        let (mut world, leader, others) = all_in(Options::calm(2, true).on(personality));
+        world.hold_answer(leader, fences);
+        world.pause(others[0], false);
+        reach(&mut world, "the abort has ended", |world| world.holds_some(leader));
+        world.release_reservation(0);
+        world.release_held(leader);
+        check_wait(&mut world, wait, &[leader]);
+    }
 }
 
 pub(super) fn i4_clock_that_jumps_drains_nothing() {

@@ -403,6 +403,7 @@ macro_rules! each_directed_scenario {
             n2_lost_answer_to_an_abort_is_no_proof,
             n3_abort_of_an_earlier_coordinator_is_no_proof,
             n4_fence_after_a_loss_of_keys_waits_for_keyless_writes,
+            n5_wait_without_an_abort_covers_the_keep_alive,
             p1_tolerated_pause_is_one_number,
             p2_announced_pause_is_tolerated,
             p3_each_peer_is_tolerated_what_it_has_needed,

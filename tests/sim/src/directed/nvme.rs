@@ -87,6 +87,18 @@ pub(super) fn n4_fence_after_a_loss_of_keys_waits_for_keyless_writes() {
     check_recovery(world);
 }
 
+/// N5: the target has no abort, and a frozen victim completes a write just before its keep-alive ends.
+pub(super) fn n5_wait_without_an_abort_covers_the_keep_alive() {
+    let options = Options { target_aborts: false, ..Options::calm(3, true).on(Personality::Nvme) };
+    let (mut world, leader, others) = all_in(options);
+    world.pause(others[0], true);
+    reach(&mut world, "the key is gone", key_is_gone);
+    assert!(world.has_queued_writes(others[0]), "not reached: a write in the target");
+    reach(&mut world, "the victim is fenced", |world| world.all_in([leader, others[1]].into_iter().collect()));
+    world.run_to(world.now() + 15 * S);
+    check_recovery(world);
+}
+
 /// Operator request: a confirmation applies to the incarnation that was off at that time, not to a later one. One that
 /// comes before the eviction does not count either.
 pub(super) fn h5_confirmation_excludes_later_incarnations() {

@@ -240,6 +240,9 @@ impl World {
             if effects.aborts && (!self.disks[disk].target.is_lio() || holder == Some(*key)) {
                 self.disks[disk].abort_ends =
                     self.disks[disk].abort_ends.max(self.await_writes(*nexus, disk, had_returned));
+            } else if self.options.personality.is_nvme() {
+                // A frozen machine has its late write there too, and nothing waits for it.
+                self.await_writes(*nexus, disk, had_returned);
             }
         }
         self.disks[disk].returned.retain(|key| effects.removed.iter().all(|(_, removed)| removed != key));

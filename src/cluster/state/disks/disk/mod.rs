@@ -358,7 +358,10 @@ impl DataDisk {
     /// The time that a fence waits for the writes in this disk's queue even if all answers arrive.
     pub fn queued_writes_ms(&self, cx: &Cx) -> u32 {
         let fencing = cx.settings.fencing;
-        if fencing.trust_abort && self.uses_abort() { 0 } else { fencing.queued_writes_ms }
+        let queue_ms = if fencing.trust_abort && self.uses_abort() { 0 } else { fencing.queued_writes_ms };
+        // Without an abort, a frozen NVMe host can complete its writes until the target gives it up.
+        let unaborted = self.slow_abort().filter(|_| !self.uses_abort());
+        queue_ms.saturating_add(unaborted.map_or(0, |slow| slow.silent_host_ms))
     }
 
     // ---- keys and reservation ---------------------------------------------------------------------------------------
