@@ -112,6 +112,13 @@ pub enum Event<'a> {
     },
     /// The lockspace has vanished from the kernel without a command to leave it.
     LockspaceGone(LockspaceName),
+    /// The file system of a lockspace has grown beyond the data disks, or lies on them again.
+    LockspaceUnfenced {
+        /// The lockspace.
+        name: LockspaceName,
+        /// A node that is fenced can still write to a part of it.
+        is_unfenced: bool,
+    },
     /// The result of `Lockspace` or `Disconnect`.
     LockspaceDone {
         /// The number of that action.

@@ -407,6 +407,8 @@ pub enum LockspaceWait {
     ToStart(NodeSet),
     /// These nodes must report whether they have joined the lockspace.
     Report(NodeSet),
+    /// These evicted nodes must be off, since the file system reaches beyond the data disks.
+    Off(NodeSet),
     /// This node's kernel.
     Kernel,
     /// An instruction from the coordinator, whose status says more.

@@ -47,6 +47,9 @@ fn state(activity: Activity, recovering: bool) -> LockspaceState {
 /// The condition that a lockspace waits for. Only the coordinator knows which nodes are outstanding; other nodes can
 /// only report their own kernel or the coordinator.
 fn waits_for(node: &Node, lockspace: &LockspaceStatus, waits: Option<WaitingFor>) -> Option<LockspaceWait> {
+    if !lockspace.held_for.is_empty() {
+        return Some(LockspaceWait::Off(lockspace.held_for));
+    }
     match waits {
         Some(WaitingFor::Reports(nodes)) => return Some(LockspaceWait::Report(nodes)),
         Some(WaitingFor::ToStop(nodes)) => return Some(LockspaceWait::ToStop(nodes)),

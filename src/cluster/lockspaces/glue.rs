@@ -7,7 +7,7 @@ use crate::base::limits::LOCKSPACES_MAX;
 use crate::base::{Change, LockspaceCommand, LockspaceError, LockspaceName, NodeId, NodeSet, ViewId};
 use crate::cluster::cx::Cx;
 use crate::cluster::event::{Action, Op, SelfFence};
-use crate::cluster::rules::quorum;
+use crate::cluster::rules::{departure, quorum};
 use crate::cluster::state::State;
 use crate::cluster::step::Step;
 use crate::cluster::trace::Trace;
@@ -113,6 +113,16 @@ impl Lockspaces {
         }
     }
 
+    /// The file system of a lockspace has grown beyond the data disks, or lies on them again.
+    pub fn set_unfenced(&mut self, name: LockspaceName, is_unfenced: bool) {
+        self.lockspaces.set_unfenced(name, is_unfenced);
+    }
+
+    /// The evicted nodes that have to be off before such a file system is recovered.
+    pub fn held_for(&self) -> NodeSet {
+        self.lockspaces.held_for()
+    }
+
     /// Handles the result of a command to the kernel.
     pub fn done(&mut self, op: Op, result: Result<(), LockspaceError>, step: &mut Step<'_>) {
         let Some((name, left)) = self.lockspaces.done(op, result, step.now_ms) else { return };
@@ -127,6 +137,7 @@ impl Lockspaces {
     /// pending changes, except while it proposes its next view.
     pub fn poll(&mut self, cx: &Cx, state: &State, step: &mut Step<'_>) {
         let Some(node) = node_state(cx, state) else { return };
+        self.lockspaces.hold_unfenced(|other, incarnation| departure::may_still_run(cx, state, other, incarnation));
         if quorum::led_view(state).is_some() {
             self.coordinate(&node, step);
         }

@@ -5,8 +5,8 @@ use heapless::Vec;
 use super::{NodeState, Table, free_place};
 use crate::base::limits::{LOCKSPACES_MAX, PAGE_LOCKSPACES_MAX};
 use crate::base::{
-    Change, Incarnations, JoinGeneration, LockspaceCommand, LockspaceError, LockspaceName, NodeId, NodeSet, Roster,
-    View, ViewId,
+    Change, Incarnation, Incarnations, JoinGeneration, LockspaceCommand, LockspaceError, LockspaceName, NodeId,
+    NodeSet, Roster, View, ViewId,
 };
 use crate::cluster::event::Op;
 use crate::wire::{LockspaceOrder, LockspaceReport, LockspacesPage};
@@ -49,6 +49,10 @@ struct Lockspace {
     started: Option<(Change, Roster)>,
     /// The last change for which the kernel could not be started.
     failed: Change,
+    /// Its file system reaches beyond the data disks, where no fence stops a node.
+    is_unfenced: bool,
+    /// The evicted members that may still write there. No journal may be replayed until they are off.
+    held_for: NodeSet,
     error: Option<LockspaceError>,
     not_before_ms: u64,
     since_ms: u64,
@@ -124,6 +128,8 @@ pub struct LockspaceStatus {
     pub change: Change,
     /// The members of that change.
     pub members: NodeSet,
+    /// The evicted members that have to be off before it is started again.
+    pub held_for: NodeSet,
     /// The kernel's last error, until a command succeeds.
     pub error: Option<LockspaceError>,
 }
@@ -174,6 +180,8 @@ impl LocalLockspaces {
             order: None,
             started: None,
             failed: Change::ZERO,
+            is_unfenced: false,
+            held_for: NodeSet::EMPTY,
             error: None,
             not_before_ms: 0,
             since_ms: now_ms,
@@ -195,6 +203,31 @@ impl LocalLockspaces {
     /// Returns whether that is new.
     pub fn gone(&mut self, name: LockspaceName) -> bool {
         self.remove_lockspace(name)
+    }
+
+    /// Records whether the file system of a lockspace reaches beyond the data disks.
+    pub fn set_unfenced(&mut self, name: LockspaceName, is_unfenced: bool) {
+        self.find(name).into_iter().for_each(|lockspace| lockspace.is_unfenced = is_unfenced);
+    }
+
+    /// Keeps each such lockspace stopped while one of its members is evicted, and `may_run` all the same.
+    pub fn hold_unfenced(&mut self, may_run: impl Fn(NodeId, Incarnation) -> bool) {
+        let mut has_changed = false;
+        for lockspace in self.table.iter_mut().flatten() {
+            let mut held_for = NodeSet::EMPTY;
+            if let Some((_, roster)) = lockspace.started.as_ref().filter(|_| lockspace.is_unfenced) {
+                held_for = roster.members.iter().filter(|node| may_run(*node, roster.incarnations.of(*node))).collect();
+            }
+            has_changed |= core::mem::replace(&mut lockspace.held_for, held_for) != held_for;
+        }
+        if has_changed {
+            self.changed();
+        }
+    }
+
+    /// The nodes for which any lockspace is held.
+    pub fn held_for(&self) -> NodeSet {
+        self.table.iter().flatten().fold(NodeSet::EMPTY, |all, lockspace| all.union(lockspace.held_for))
     }
 
     /// Handles the result of command `op`. Returns its lockspace, and whether the node has left it. `None` if the
@@ -352,6 +385,8 @@ impl LocalLockspaces {
                 .map(|(change, roster)| (change, roster.members)),
             // If the kernel was started for this change and has stopped again, it needs another change.
             stopped: match lockspace.kernel {
+                // This holds the other members too, which may not know of the danger.
+                _ if !lockspace.held_for.is_empty() => 0,
                 Kernel::Entering | Kernel::Stopped if !busy && !lockspace.was_started_for(lockspace.promised) => {
                     number_in_view(lockspace.promised)
                 }
@@ -381,7 +416,8 @@ impl LocalLockspaces {
             let (change, members) =
                 lockspace.started.map_or((Change::ZERO, NodeSet::EMPTY), |(change, roster)| (change, roster.members));
             let since_ms = sent.map_or(lockspace.since_ms, |sent| sent.since_ms);
-            LockspaceStatus { name: lockspace.name, activity, since_ms, change, members, error: lockspace.error }
+            let Lockspace { name, held_for, error, .. } = *lockspace;
+            LockspaceStatus { name, activity, since_ms, change, members, held_for, error }
         })
     }
 
@@ -432,7 +468,7 @@ impl Lockspace {
 
     /// The next command for a lockspace that is not running; `None` if it has to wait.
     fn next_command(&self, state: &NodeState<'_>) -> Option<LockspaceCommand> {
-        if state.now_ms < self.not_before_ms || self.kernel == Kernel::Running {
+        if state.now_ms < self.not_before_ms || self.kernel == Kernel::Running || !self.held_for.is_empty() {
             return None;
         }
         if !self.entered && self.failed != Change::ZERO {

@@ -137,8 +137,8 @@ impl Node {
 
     /// An operator confirms that a machine is off: the owner of a lost slot, or a victim.
     pub(super) fn confirm_off(&mut self, node: NodeId, step: &mut Step<'_>) {
+        let Ok(EvictionRequest { incarnation, .. }) = self.may_confirm_off(node) else { return };
         let Node { cx, state, .. } = self;
-        let Ok(EvictionRequest { incarnation, .. }) = proof::may_confirm_off(cx, state, node) else { return };
         if state.qdisk.slot_is_unrecoverable(cx, node) {
             // This confirms only that no promise of the node is lost. Its machine does not count as fenced. In case it
             // runs after all, the slot gets an earlier incarnation, or the node would take it for a clone's.

@@ -23,7 +23,10 @@ use crate::wire::{EvictionRequest, Message};
 impl Node {
     /// A snapshot of the present state.
     pub fn status(&self, now_ms: u64) -> Status {
-        snapshot::of(&self.cx, &self.state, &self.policy, self.flags(), self.alarms, now_ms)
+        let mut status = snapshot::of(&self.cx, &self.state, &self.policy, self.flags(), self.alarms, now_ms);
+        let held_for = self.lockspaces.held_for();
+        status.nodes.iter_mut().filter(|row| held_for.contains(row.id)).for_each(|row| row.ack_refused = None);
+        status
     }
 
     // ---- identity ---------------------------------------------------------------------------------------------------
@@ -135,7 +138,9 @@ impl Node {
     /// # Errors
     /// The reason why not.
     pub fn may_confirm_off(&self, node: NodeId) -> Result<EvictionRequest, RequestRefused> {
-        proof::may_confirm_off(&self.cx, &self.state, node)
+        let view = self.state.member.committed().filter(|_| self.lockspaces.held_for().contains(node));
+        let for_a_lockspace = view.map(|view| EvictionRequest { node, incarnation: view.incarnations.of(node) });
+        proof::may_confirm_off(&self.cx, &self.state, node).or_else(|why| for_a_lockspace.ok_or(why))
     }
 
     /// Why no further incarnation may begin in this boot once this one has left; `None` if one may.

@@ -144,6 +144,7 @@ impl Node {
                 self.lockspaces.offline(name, failed, step).unwrap_or_else(|reason| self.self_fence(reason, step))
             }
             Event::LockspaceGone(name) => self.lockspaces.gone(name, step),
+            Event::LockspaceUnfenced { name, is_unfenced } => self.lockspaces.set_unfenced(name, is_unfenced),
             Event::LockspaceDone { op, result } => self.lockspaces.done(op, result, step),
             Event::System(system) => self.services.system = system,
             Event::StartFailedBefore(start) => self.services.recall_failed_start(start),

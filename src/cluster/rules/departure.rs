@@ -1,8 +1,8 @@
 //! Members that are missing from the next view: why, and whether they may have left writes behind.
 
-use crate::base::{NodeId, NodeSet, View};
+use crate::base::{Incarnation, NodeId, NodeSet, View};
 use crate::cluster::cx::Cx;
-use crate::cluster::requests::{DepartureReason, NeedsReboot};
+use crate::cluster::requests::{Departure, DepartureReason, NeedsReboot};
 use crate::cluster::state::State;
 use crate::disk::NodeFlags;
 use crate::wire::EvictionRequest;
@@ -50,6 +50,19 @@ pub fn all_leave(cx: &Cx, state: &State) -> bool {
 /// Has this member left with all its writes answered? After a disk fault it cannot know that.
 pub fn has_left_cleanly(state: &State, gone: EvictionRequest) -> bool {
     has_left(state, gone) && !state.peers.of(gone.node).flags().contains(NodeFlags::DISK_FAULT)
+}
+
+/// Is this incarnation evicted, with nothing to show that it has ended? Then it can write to any disk that is not a
+/// data disk.
+pub fn may_still_run(cx: &Cx, state: &State, node: NodeId, incarnation: Incarnation) -> bool {
+    let Some(view) = state.member.committed() else { return false };
+    let is_its_leave =
+        |it: &Departure| (it.node, it.incarnation, it.reason) == (node, incarnation, DepartureReason::Left);
+    let has_left = state.departures.all().iter().any(is_its_leave);
+    let has_rebooted = state.peers.of(node).incarnation > incarnation;
+    // The operator who removes a node from the configuration states that it is off.
+    let is_off = state.member.is_confirmed_off(view, node) || !cx.settings.nodes.contains(node);
+    !view.members.contains(node) && !has_left && !has_rebooted && !is_off
 }
 
 /// Why no further incarnation may begin in this boot; `None` if one may, provided that the kernel has let go of the

@@ -18,7 +18,9 @@ impl Display for Unfenced {
         write!(
             f,
             "{} on {1} is no longer entirely on [[data]] disks, so an evicted node could still write to it. \
-             `lsblk -s {1}` shows its disks. Unmount it on all nodes, or move it back",
+             `lsblk -s {1}` shows its disks. Add them with `quorate disk add`. Until then, a failed node blocks it \
+             until that machine has rebooted, or is off and you have run `quorate recover confirm-off NODE` on each \
+             node that shows this",
             self.0,
             self.1.as_str()
         )

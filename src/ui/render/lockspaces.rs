@@ -83,6 +83,7 @@ const fn kind(waits: LockspaceWait) -> (&'static str, NodeSet) {
         LockspaceWait::ToStop(nodes) => ("stop", nodes),
         LockspaceWait::ToStart(nodes) => ("start", nodes),
         LockspaceWait::Report(nodes) => ("report", nodes),
+        LockspaceWait::Off(nodes) => ("off", nodes),
         LockspaceWait::Kernel => ("kernel", NodeSet::EMPTY),
         LockspaceWait::Coordinator(node) => ("coordinator", NodeSet::of(node)),
     }
@@ -98,6 +99,12 @@ impl Display for WithNames<'_, LockspaceWait> {
             LockspaceWait::Report(nodes) => {
                 write!(f, "{} to report whether it is in the lockspace", WithNames(self.0, nodes))
             }
+            LockspaceWait::Off(nodes) => write!(
+                f,
+                "the end of {}, which may still write to a disk without fencing. Restart that machine, or switch it \
+                 off and run `quorate recover confirm-off NODE` on each node that shows this",
+                WithNames(self.0, nodes)
+            ),
             LockspaceWait::Coordinator(node) => {
                 write!(f, "the coordinator {}; see `fs lockspaces` there", WithNames(self.0, node))
             }

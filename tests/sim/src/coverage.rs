@@ -62,6 +62,7 @@ kinds! {
     "lockspace offline" = Event::LockspaceOffline { failed: false, .. },
     "lockspace withdrawn" = Event::LockspaceOffline { failed: true, .. },
     "lockspace gone" = Event::LockspaceGone(_),
+    "lockspace unfenced" = Event::LockspaceUnfenced { .. },
     "kernel done" = Event::LockspaceDone { result: Ok(()), .. },
     "kernel failed" = Event::LockspaceDone { result: Err(_), .. },
     // The core begins with `Booting`, and no agent sends it.

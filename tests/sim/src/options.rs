@@ -74,6 +74,8 @@ pub struct Options {
     pub target_persists: bool,
     /// Targets support PREEMPT AND ABORT.
     pub target_aborts: bool,
+    /// Each cluster file system grows onto a disk without fencing as soon as it is mounted.
+    pub unfenced_mounts: bool,
     /// `fencing.queued_writes_ms`. Writes end sooner than this.
     pub queued_writes_ms: u32,
     /// `fencing.trust_abort`.
@@ -175,6 +177,7 @@ impl Options {
             stale_keys: false,
             target_persists: true,
             target_aborts: true,
+            unfenced_mounts: false,
             queued_writes_ms: QUEUED_WRITES_MS,
             trust_abort: true,
             slow_writes: 0,
@@ -275,6 +278,7 @@ impl Options {
         options.draw_storage();
         let mut rng = Rng::new(!seed ^ LOCKS_STREAM);
         options.faults.extend([Fault::Withdrawal, Fault::MountKilled].into_iter().filter(|_| rng.below(4) == 0));
+        options.unfenced_mounts = rng.below(12) == 0;
         let mut rng = Rng::new(seed ^ GROWTH_STREAM);
         if options.applies && options.nodes <= 7 && rng.coin() {
             options.add_spare_disks(rng.pick(&[1, 1, 2]));

@@ -2,8 +2,8 @@
 //! write while its journal is replayed.
 //!
 //! A file system waits for its lockspace before it reads a journal (fs/gfs2/ops_fstype.c gfs2_fill_super,
-//! fs/ocfs2/super.c ocfs2_mount_volume), so a refusal is in time. A volume that later grows onto another disk can only
-//! raise an alarm. Everything here comes from sysfs and /run, so no disk can block it.
+//! fs/ocfs2/super.c ocfs2_mount_volume), so a refusal is in time. A volume that later grows onto another disk raises
+//! an alarm, and the core holds its recoveries. Everything here comes from sysfs and /run, so no disk can block it.
 
 use std::fs;
 use std::os::unix::ffi::OsStrExt;

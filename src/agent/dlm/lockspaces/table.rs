@@ -52,6 +52,8 @@ pub enum Happened {
     },
     /// The lockspace disappeared without a request to leave.
     Gone(LockspaceName),
+    /// Its file system has grown beyond the data disks, or with false lies on them again.
+    Unfenced(LockspaceName, bool),
 }
 
 impl Happened {
@@ -61,6 +63,7 @@ impl Happened {
             Happened::Online(name) => Event::LockspaceOnline(name),
             Happened::Offline { name, failed } => Event::LockspaceOffline { name, failed },
             Happened::Gone(name) => Event::LockspaceGone(name),
+            Happened::Unfenced(name, is_unfenced) => Event::LockspaceUnfenced { name, is_unfenced },
         }
     }
 }
@@ -88,6 +91,7 @@ pub struct Entry {
     pub unfenced: Option<DeviceNode>,
     inode: u64,
     reported: Reported,
+    was_reported_unfenced: bool,
 }
 
 impl Entry {
@@ -100,6 +104,11 @@ impl Entry {
                 Some(Happened::Offline { name, failed })
             }
             (Stage::Vanished, Reported::Online | Reported::Offline { .. }) => Some(Happened::Gone(name)),
+            (_, Reported::Online | Reported::Offline { .. })
+                if self.unfenced.is_some() != self.was_reported_unfenced =>
+            {
+                Some(Happened::Unfenced(name, self.unfenced.is_some()))
+            }
             _ => None,
         }
     }
@@ -154,6 +163,7 @@ impl Table {
                         unfenced: None,
                         inode: seen.inode,
                         reported: Reported::Nothing,
+                        was_reported_unfenced: false,
                     };
                     if self.entries.push(entry).is_err() {
                         no_room(seen.name);
@@ -200,6 +210,7 @@ impl Table {
         match owed {
             Some(Happened::Online(_)) => entry.reported = Reported::Online,
             Some(Happened::Offline { failed, .. }) => entry.reported = Reported::Offline { failed },
+            Some(Happened::Unfenced(_, is_unfenced)) => entry.was_reported_unfenced = is_unfenced,
             _ => _ = self.entries.remove(index),
         }
         owed

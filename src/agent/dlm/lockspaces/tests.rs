@@ -282,6 +282,7 @@ fn a_volume_that_grows_beyond_the_data_disks_raises_one_alarm() {
     let (dirs, files) = (vec![("storage".into(), 1)], vec![(GFS2_ID.into(), Ok("254:0\n"))]);
     let mut kernel = FakeKernel { dirs, files, ..FakeKernel::default() };
     let mut coverage = Coverage::with("vault", &devices);
+    let mut events = Vec::new();
     for (step, (layout, lacks_a_data_disk, is_changing, is_new, is_shown)) in [
         (0, false, false, false, false),
         (2, false, false, false, false),
@@ -302,7 +303,10 @@ fn a_volume_that_grows_beyond_the_data_disks_raises_one_alarm() {
         super::scan(&shared, &mut kernel, &mut coverage, 0, &[name()]);
         assert_eq!(news(&shared), Vec::from_iter(is_new.then(|| AgentEvent::Unfenced(name(), volume()))), "{step}");
         assert_eq!(shared.state().table.entries()[0].unfenced, is_shown.then(volume), "{step}");
+        events.extend(shared.state().table.next_event(None).map(|event| (step, event)));
     }
+    let unfenced = |is_unfenced| Happened::Unfenced(name(), is_unfenced);
+    assert_eq!(events, [(0, Happened::Online(name())), (5, unfenced(true)), (8, unfenced(false))]);
     // The next mount with this name is checked anew, even if no scan has seen the last one end.
     devices.layout.set(9);
     kernel.dirs[0].1 = 2;

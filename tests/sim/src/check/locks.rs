@@ -43,6 +43,26 @@ impl Checker {
         self.locks.left.insert((name, instance));
     }
 
+    /// A kernel starts the lockspace of a file system that has grown beyond the data disks. No fence stops a machine
+    /// there, so one that has it mounted must not be dropped.
+    pub fn unfenced_lockspace_started(
+        &mut self,
+        now: Micros,
+        started: &Started,
+        others: &[(IncarnationId, Lockspace, bool)],
+    ) {
+        let Started { name, who, roster, before: Some(before), .. } = started else { return };
+        let is_listed = |roster: &Roster, (node, incarnation): IncarnationId| {
+            roster.members.contains(node) && roster.incarnations.of(node) == incarnation
+        };
+        for (other, ..) in others.iter().filter(|(_, lockspace, _)| lockspace.entered && !lockspace.leaving) {
+            if is_listed(before, *other) && !is_listed(roster, *other) {
+                let text = format!("{} starts {name}, while {} can write to its disk without fencing", who.0, other.0);
+                return self.fail("LOCKS", now, text);
+            }
+        }
+    }
+
     /// A kernel starts a lockspace. `others` has the same lockspace on every other running machine, and whether that
     /// machine can still write.
     pub fn lockspace_started(

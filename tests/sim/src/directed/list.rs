@@ -248,6 +248,7 @@ macro_rules! each_directed_scenario {
             locks_start_waits_for_the_activation,
             locks_announced_report_is_awaited,
             locks_stopped_kernel_needs_another_change,
+            locks_unfenced_file_system_waits_for_the_end_of_an_evicted_node,
             e9_coordinator_acts_first_after_a_wait,
             f55_qdisk_with_a_members_lost_slot_is_dropped,
             b8_no_view_by_an_outdated_configuration,

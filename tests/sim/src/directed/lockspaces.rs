@@ -282,3 +282,33 @@ pub(super) fn reservation_of_lvm_is_refused_with_the_reason() {
         assert_eq!(world.status_of(node(1)).unwrap().waiting_for, refused);
     }
 }
+
+/// A file system has grown beyond the data disks, and a frozen member is evicted. Its journal is replayed only when it
+/// has rebooted, is confirmed to be off, or is fenced from that disk too.
+pub(super) fn locks_unfenced_file_system_waits_for_the_end_of_an_evicted_node() {
+    let (mut held, leader, others) = all_in(Options { lockspaces: 1, unfenced_mounts: true, ..Options::calm(3, true) });
+    reach(&mut held, "all have mounted", World::all_locked);
+    let (victim, rest) = (others[0], [leader, others[1]]);
+    let mut left = held.clone();
+    let runs = |world: &World| rest.iter().all(|id| world.runs_lockspaces(*id, rest.into_iter().collect()));
+    held.pause(victim, true);
+    reach(&mut held, "the victim is fenced", |world| world.all_in(rest.into_iter().collect()));
+    let has_recovered = held.run_until(60 * S, runs);
+    holds(&held);
+    assert!(!has_recovered, "recovered beside a node that can write");
+    let row = held.status_of(others[1]).unwrap().nodes.into_iter().find(|row| row.id == victim).unwrap();
+    assert_eq!(row.ack_refused, None, "`confirm-off` is refused");
+
+    let (mut rebooted, mut confirmed, mut covered) = (held.clone(), held.clone(), held);
+    rebooted.power_off(victim);
+    rebooted.power_on(victim, 0);
+    reach(&mut rebooted, "all have mounted again", World::all_locked);
+    confirmed.power_off(victim);
+    confirmed.keep_off(victim);
+    rest.iter().for_each(|id| confirmed.confirm_off(*id, victim));
+    reach(&mut confirmed, "the operator's word ends the wait", runs);
+    covered.cover_mounts();
+    reach(&mut covered, "the new data disk ends the wait", runs);
+    left.leave(victim);
+    reach(&mut left, "nothing waits for a node that has left", runs);
+}

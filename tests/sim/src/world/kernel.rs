@@ -74,6 +74,12 @@ impl World {
         self.machines[node.index()].kernel.lockspaces.contains_key(&name)
     }
 
+    /// Whether the kernel of this node grants the locks of all its lockspaces, with these members.
+    pub(crate) fn runs_lockspaces(&self, node: NodeId, members: NodeSet) -> bool {
+        let runs = |it: &Lockspace| it.running && it.roster.is_some_and(|roster| roster.members == members);
+        self.lockspace_names().all(|name| self.machines[node.index()].kernel.lockspaces.get(&name).is_some_and(runs))
+    }
+
     /// Unmounts all file systems before the node leaves. Those that are still being mounted follow later.
     pub(super) fn unmount_all(&mut self, node: usize) {
         let boot = self.machines[node].boot;
@@ -189,7 +195,20 @@ impl World {
         };
         let result = if fails { Err(LockspaceError::Errno(-5)) } else { result };
         self.log(|| format!("n{}: kernel {name}: {} {result:?}", node + 1, brief(&command)));
+        if self.options.unfenced_mounts && matches!(command, LockspaceCommand::Start { .. }) {
+            self.give(node, boot, Input::LockspaceUnfenced(name, true));
+        }
         self.give(node, boot, Input::LockspaceDone(op, result));
+    }
+
+    /// The disk onto which the file systems have grown is fenced from now on.
+    pub(crate) fn cover_mounts(&mut self) {
+        self.options.unfenced_mounts = false;
+        for name in self.lockspace_names() {
+            for node in 0..self.machines.len() {
+                self.give(node, self.machines[node].boot, Input::LockspaceUnfenced(name, false));
+            }
+        }
     }
 
     fn kernel_obeys(
@@ -253,6 +272,9 @@ impl World {
                 if !self.machines[node].rewound && self.can_write(node) {
                     let others = self.other_kernels(node, name);
                     self.checker.lockspace_started(self.now, &started, *cluster, incarnations, &others);
+                    if self.options.unfenced_mounts {
+                        self.checker.unfenced_lockspace_started(self.now, &started, &others);
+                    }
                 }
             }
         }

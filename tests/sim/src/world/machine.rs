@@ -50,6 +50,7 @@ pub(super) enum Input {
     LockspaceOffline(LockspaceName),
     LockspaceWithdrawn(LockspaceName),
     LockspaceGone(LockspaceName),
+    LockspaceUnfenced(LockspaceName, bool),
     LockspaceDone(Op, Result<(), LockspaceError>),
     System(System),
     StartFailedBefore(FailedStart),

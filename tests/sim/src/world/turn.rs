@@ -115,6 +115,9 @@ impl World {
             Input::LockspaceOffline(name) => Event::LockspaceOffline { name: *name, failed: false },
             Input::LockspaceWithdrawn(name) => Event::LockspaceOffline { name: *name, failed: true },
             Input::LockspaceGone(name) => Event::LockspaceGone(*name),
+            Input::LockspaceUnfenced(name, is_unfenced) => {
+                Event::LockspaceUnfenced { name: *name, is_unfenced: *is_unfenced }
+            }
             Input::LockspaceDone(op, result) => Event::LockspaceDone { op: *op, result: *result },
             Input::System(system) => Event::System(*system),
             Input::StartFailedBefore(start) => Event::StartFailedBefore(*start),
