@@ -71,6 +71,9 @@ pub enum Event<'a> {
         /// The disk has carried out both the read and the flush.
         good: bool,
     },
+    /// A path to the data disk with this index has failed with writes in flight, which the target may still hold. This
+    /// precedes the `PrDone` of each command that was issued after the failure, which may confirm a stop (rule V7).
+    WritesGivenUp(u8),
     /// An operator requests the eviction of this member. Ignored if `Node::may_fence` refuses it.
     Fence(NodeId),
     /// An operator confirms that the machine of this node is off. Ignored if `Node::may_confirm_off` refuses it.

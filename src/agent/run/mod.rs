@@ -530,6 +530,9 @@ impl Agent {
         }
         for disk in self.machine.disks.indices().iter() {
             if let Some(done) = self.machine.disks.collect(disk) {
+                if done.has_given_up_writes {
+                    self.step(Event::WritesGivenUp(disk as u8));
+                }
                 self.step(Event::PrDone { disk: disk as u8, op: done.op, outcome: done.outcome });
             }
         }

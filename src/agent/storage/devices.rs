@@ -18,7 +18,7 @@ use crate::drv::disk::emu::EmuDisk;
 use crate::drv::disk::nvme::NvmeDisk;
 use crate::drv::disk::scan;
 use crate::drv::disk::sg::{AGENT_TIMEOUT_MS, SgDisk};
-use crate::drv::disk::{multipath, qdisk};
+use crate::drv::disk::{failover, multipath, qdisk};
 use crate::drv::os::boot::{DeviceName, resolve_device};
 use crate::scsi::{PrCommand, PrError, PrOutcome};
 
@@ -171,7 +171,8 @@ pub fn qdisk_opener(
     let lun = lun_below(cluster, emulate);
     let mut reported = None;
     Some(Box::new(move || {
-        let file = path().and_then(|path| qdisk::Qdisk::open(&path, expect.clone()).map_err(io_error));
+        let found = path().inspect(|path| failover::ignore_writes_to(path));
+        let file = found.and_then(|path| qdisk::Qdisk::open(&path, expect.clone()).map_err(io_error));
         let opened = file.and_then(|file| match &lun {
             None => Ok(Box::new(file) as Box<dyn Qdisk>),
             Some(path) => {

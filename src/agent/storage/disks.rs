@@ -88,6 +88,8 @@ pub struct PrDone {
     pub outcome: PrOutcome,
     /// The disk's paths after the command.
     pub paths: PathCount,
+    /// Between the last command and the end of this one, a path has failed with writes in flight.
+    pub has_given_up_writes: bool,
     /// After a failure, its cause on this machine, if that is known.
     pub outage: Option<Outage>,
     /// After a REGISTER that has succeeded, the `wwid:` name of the disk.
@@ -128,7 +130,8 @@ pub fn start_target(
         let registered_on = multipath.wwid().filter(|_| has_registered).and_then(|wwid| wwid.try_into().ok());
         let is_away = matches!(outcome, Err(PrError::Transport | PrError::NotReady { .. }));
         let outage = if is_away { outage::of(multipath.name()) } else { None };
-        PrDone { op, outcome, paths: multipath.count(), outage, registered_on }
+        let has_given_up_writes = multipath.has_given_up_writes();
+        PrDone { op, outcome, paths: multipath.count(), has_given_up_writes, outage, registered_on }
     })
 }
 
@@ -174,7 +177,14 @@ fn run_target(
     if matches!(outcome, Err(PrError::Transport | PrError::NoUnit)) {
         *device = None;
     }
-    PrDone { op: job.op, outcome, paths: PathCount::default(), outage: None, registered_on: None }
+    PrDone {
+        op: job.op,
+        outcome,
+        paths: PathCount::default(),
+        has_given_up_writes: false,
+        outage: None,
+        registered_on: None,
+    }
 }
 
 fn open<'a, D: ?Sized>(device: &'a mut Option<Box<D>>, opener: &mut Opener<D>) -> io::Result<&'a mut D> {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::agent::worker::Worker;
 use crate::base::PrKey;
 use crate::base::limits::PATHS_MAX;
+use crate::drv::disk::failover::Failovers;
 use crate::drv::disk::multipath::{self, PathDevice, PathName};
 use crate::drv::disk::scan;
 use crate::drv::disk::sg::AGENT_TIMEOUT_MS;
@@ -30,6 +31,9 @@ pub struct Multipath {
     /// A path whose device was deleted still counts as missing.
     most_in_use: u8,
     map: Option<Box<Map>>,
+    failovers: Failovers,
+    /// The last call of `has_given_up_writes` has said so.
+    was_giving_up: bool,
 }
 
 struct Map {
@@ -74,6 +78,8 @@ impl Multipath {
             refusal: String::new(),
             most_in_use: 0,
             map: None,
+            failovers: Failovers::default(),
+            was_giving_up: false,
         }
     }
 
@@ -112,6 +118,16 @@ impl Multipath {
         PathCount { in_use, known: self.most_in_use.max(map.threads.iter().flatten().count() as u8) }
     }
 
+    /// Has a path failed with writes in flight since the last call? This covers the paths of NVMe too.
+    pub fn has_given_up_writes(&mut self) -> bool {
+        let path = self.failovers.look();
+        if let Some(path) = path.as_ref().filter(|_| !self.was_giving_up) {
+            log::warn!("data disk {}: path {} had writes in flight when it failed", self.name, path.display());
+        }
+        self.was_giving_up = path.is_some();
+        self.was_giving_up
+    }
+
     /// The `wwid:` name of the disk that the configured name has led to first.
     pub fn wwid(&self) -> Option<&str> {
         self.identity.wwid()
@@ -129,6 +145,10 @@ impl Multipath {
 
     fn poll(&mut self) {
         let _turn = multipath::lock_listing();
+        let disk = boot::resolve_device(&self.name).ok().flatten().and_then(|device| scan::whole_disk(&device));
+        if let Some(name) = disk.as_ref().and_then(|disk| disk.file_name()) {
+            self.failovers.follow(&std::path::Path::new("/sys/block").join(name));
+        }
         if self.map.is_none() {
             self.map = self.find_map();
         }

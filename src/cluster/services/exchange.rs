@@ -154,6 +154,13 @@ impl Services {
         self.supervisor.outdated_fault_ms.is_some() || self.supervisor.instances.iter().any(Instance::is_tainted)
     }
 
+    /// Rule V7: a path to this disk has failed with writes in flight, although the disk still answers.
+    pub fn note_given_up_writes(&mut self, disk: u8, me: NodeId, now_ms: u64, effects: &mut dyn Effects) {
+        for instance in self.supervisor.instances.iter_mut().filter(|it| it.spec.disks.contains(disk.into())) {
+            instance.note_given_up_writes(me, now_ms, effects);
+        }
+    }
+
     /// When the last stop ended that counts only once all data disks have answered (rule V7).
     pub fn unconfirmed_stop_ms(&self) -> Option<u64> {
         self.supervisor.instances.iter().filter_map(Instance::unconfirmed_stop_ms).max()

@@ -5,6 +5,7 @@ mod census;
 pub(crate) mod claim;
 pub(crate) mod config_area;
 pub mod emu;
+pub(crate) mod failover;
 pub(crate) mod ioc_pr;
 pub(crate) mod medium;
 pub(crate) mod multipath;

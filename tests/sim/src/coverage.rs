@@ -41,6 +41,7 @@ kinds! {
     "command failed" = Event::PrDone { outcome: Err(_), .. },
     "flushed" = Event::Flushed { good: true, .. },
     "not flushed" = Event::Flushed { good: false, .. },
+    "writes given up" = Event::WritesGivenUp(_),
     "stall below a file system" = Event::Reads(Reads { is_blocking: true, .. }),
     "late reads" = Event::Reads(Reads { are_late: true, .. }),
     "punctual reads" = Event::Reads(_),

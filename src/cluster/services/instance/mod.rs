@@ -14,12 +14,12 @@ use super::context::{Context, Effects};
 use super::displaced::Displaced;
 use super::probes::Probes;
 use super::spec::{Role, ServiceSpec};
-use crate::base::ResourceSet;
 use crate::base::directives::{ServiceRequest, Verb};
 use crate::base::limits::RESOURCES_MAX;
 use crate::base::service::{
     Failure, Fault, Finding, Obstacle, OnStuck, Operation, Outcome, Record, STANDSTILL_MS, ServiceReport, State,
 };
+use crate::base::{NodeId, ResourceSet};
 use crate::cluster::event::{FailedStart, Op};
 use crate::cluster::trace::ServiceEvent;
 use warnings::Warnings;
@@ -409,9 +409,20 @@ impl Instance {
         self.fault_ms = self.fault_ms.max(fault_ms.filter(|_| self.spec.may_write()));
     }
 
+    /// A path to one of its disks has failed with writes in flight, which may be its own.
+    pub fn note_given_up_writes(&mut self, me: NodeId, now_ms: u64, effects: &mut dyn Effects) {
+        if self.may_have_written() {
+            self.taint_at(me, now_ms, effects);
+        }
+    }
+
     fn taint(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) {
-        if self.spec.may_write() && self.fault_ms.replace(cx.now_ms).is_none() {
-            effects.log(ServiceEvent::Tainted(self.spec.id, cx.me));
+        self.taint_at(cx.me, cx.now_ms, effects);
+    }
+
+    fn taint_at(&mut self, me: NodeId, now_ms: u64, effects: &mut dyn Effects) {
+        if self.spec.may_write() && self.fault_ms.replace(now_ms).is_none() {
+            effects.log(ServiceEvent::Tainted(self.spec.id, me));
         }
     }
 

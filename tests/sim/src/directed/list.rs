@@ -293,6 +293,8 @@ macro_rules! each_directed_scenario {
             v7_stop_on_a_dead_path_hands_nothing_over,
             v7_tainted_node_that_leaves_is_drained,
             v7_outage_that_ends_resets_no_node,
+            v7_path_that_fails_with_writes_hands_nothing_over,
+            v7_idle_path_that_fails_bars_no_move,
             v7_taint_outlives_a_configuration_and_a_jump,
             v7_no_eviction_that_would_do_harm,
             v7_no_reset_beside_a_service_that_runs_nowhere_else,

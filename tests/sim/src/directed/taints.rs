@@ -7,7 +7,7 @@ use quorate::cluster::services::spec::ServiceSpec;
 use super::services::*;
 use super::*;
 use crate::DeadStop;
-use crate::world::{Defect, service_spec};
+use crate::world::{Defect, Link, service_spec};
 
 /// The first service runs on node 2, and always has writes inside the target.
 fn writing(dead_stop: DeadStop, specs: &[ServiceSpec]) -> World {
@@ -92,6 +92,37 @@ pub(super) fn v7_outage_that_ends_resets_no_node() {
         arrives(&mut world, 3);
         assert_eq!(resets(&world), 0);
     }
+}
+
+/// During a stop each of two paths fails for a moment. The disk answers all the time, and the stop succeeds.
+pub(super) fn v7_path_that_fails_with_writes_hands_nothing_over() {
+    let options = Options { paths: 2, slow_writes: 1_000_000, app_every: 20 * MS, ..Options::calm(3, true) };
+    let mut world = running_in(options, &[web(&[2, 3])]);
+    wait(&mut world, 2 * S);
+    command(&mut world, Verb::Move, 3);
+    reach(&mut world, "the mount is being stopped", |world| world.writing_resources(1).is_empty());
+    for path in 0..2 {
+        world.set_link(node(2), path, Link::Cut);
+        world.set_link(node(2), path, Link::Good);
+    }
+    wait(&mut world, 20 * S);
+    assert!(!world.holders_of(MOUNT).contains(node(3)), "the service has moved");
+    assert_eq!(resets(&world), 0);
+}
+
+/// A path without writes in flight fails on the owner, and one with writes on a standby.
+pub(super) fn v7_idle_path_that_fails_bars_no_move() {
+    let mut world = running_in(Options { paths: 2, ..Options::calm(3, true) }, &[web(&[2, 3, 1])]);
+    reach(&mut world, "the owner is idle", |world| !world.has_queued_writes(node(2)));
+    world.set_link(node(2), 0, Link::Cut);
+    reach(&mut world, "a standby writes", |world| world.has_queued_writes(node(1)));
+    for path in 0..2 {
+        world.set_link(node(1), path, Link::Cut);
+        world.set_link(node(1), path, Link::Good);
+    }
+    stays(&mut world, 3 * S);
+    command(&mut world, Verb::Move, 3);
+    arrives(&mut world, 3);
 }
 
 /// A taint outlives a new name of the service, and a jump of the clock.

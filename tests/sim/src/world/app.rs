@@ -145,6 +145,19 @@ impl World {
         flights.for_each(|flight| flight.abandoned = true);
     }
 
+    /// A path to the first disk has failed. The writes of services that were inside the target are repeated on another
+    /// path, so no stop waits for their first copies. Returns whether the path had any.
+    pub(super) fn repeat_writes_of_path(&mut self, nexus: Nexus) -> bool {
+        let is_of_path = |flight: &&mut WriteFlight| (flight.disk, flight.inside) == (0, Some(nexus));
+        let mut had_writes = false;
+        for flight in self.writes.values_mut().filter(is_of_path) {
+            had_writes = true;
+            // A medium that holds writes holds the second copy too.
+            flight.abandoned |= flight.resource.is_some() && flight.ends <= self.now + WORK_MAX;
+        }
+        had_writes
+    }
+
     /// The view whose locks are granted on this node. Only an active view grants locks.
     fn running_view(&self, node: usize) -> Option<ViewId> {
         let status = self.status(node)?;

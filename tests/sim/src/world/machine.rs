@@ -32,6 +32,7 @@ pub(super) enum Input {
     QdiskRead(Op, Result<Box<Image>, DiskError>),
     PrDone(u8, Op, Box<PrOutcome>),
     Flushed(u8, Op, bool),
+    WritesGivenUp(u8),
     Reads(Reads),
     MissesLargeFrames(bool),
     Score(Score),

@@ -7,7 +7,7 @@ use quorate::base::{NodeId, PrKey};
 use quorate::scsi::paths::{Job, KeyState, Output, POLL_MS, Path, Paths};
 use quorate::scsi::{PrCommand, PrError, PrOutcome, PrReply};
 
-use super::machine::Power;
+use super::machine::{Input, Power};
 use super::{CLUSTER, Device, Due, Mend, SESSION, World, node_id};
 use crate::check::IncarnationId;
 use crate::options::{Fault, Options};
@@ -61,6 +61,8 @@ struct Host {
     fenced: bool,
     /// No path can be taken out of the map until this time.
     holds_fail_until: Micros,
+    /// A path has failed with writes in flight, and the core learns that with its next answer.
+    has_given_up_writes: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -91,7 +93,15 @@ impl Multipath {
         let host = |node| {
             let device = |port| PathDevice { nexus: node + port * PORT, link: Link::Good, mapped: true, delayed: None };
             let (devices, paths) = ((0..ports).map(device).collect(), Paths::new(0, None));
-            Host { boot: u32::MAX, paths, devices, pending: None, fenced: false, holds_fail_until: 0 }
+            Host {
+                boot: u32::MAX,
+                paths,
+                devices,
+                pending: None,
+                fenced: false,
+                holds_fail_until: 0,
+                has_given_up_writes: false,
+            }
         };
         let hosts = (0..options.nodes.into()).filter(|_| ports > 1).map(host).collect();
         Multipath { hosts, flights: BTreeMap::new(), ports, refused: 0 }
@@ -197,12 +207,20 @@ impl World {
     /// Changes the condition of a path.
     pub fn set_link(&mut self, node: NodeId, index: usize, link: Link) {
         self.log(|| format!("n{node}: path {index} is {link:?}"));
+        if matches!(link, Link::Cut | Link::Hangs) {
+            self.give_up_writes(node.index(), index);
+        }
         let device = &mut self.multipath.hosts[node.index()].devices[index];
         device.link = link;
         if device.delayed.take().is_some() {
             // A unit attention would stop the late REGISTER, but multipathd's path checker may have taken it.
             let _ = self.disks[0].target.tool(device.nexus, PrCommand::TestUnitReady);
         }
+    }
+
+    fn give_up_writes(&mut self, node: usize, index: usize) {
+        let had_writes = self.repeat_writes_of_path(self.multipath.hosts[node].devices[index].nexus);
+        self.multipath.hosts[node].has_given_up_writes |= had_writes;
     }
 
     /// Makes a path another I_T nexus, without any sign of that on its machine.
@@ -221,6 +239,7 @@ impl World {
     pub fn rescan_path(&mut self, node: NodeId, index: usize) {
         self.log(|| format!("n{node}: path {index} is a new device"));
         let node = node.index();
+        self.give_up_writes(node, index);
         self.multipath.flights.retain(|_, flight| (flight.node, flight.index) != (node, index));
         let host = &mut self.multipath.hosts[node];
         host.paths.done(index, Err(PrError::Transport), self.machines[node].clock.ms(self.now));
@@ -309,6 +328,9 @@ impl World {
             self.checker.only_key_hidden(self.machines[node].incarnation_id(), 0);
         }
         self.disks[0].paths[node].gave_up &= outcome.is_ok();
+        if std::mem::take(&mut self.multipath.hosts[node].has_given_up_writes) {
+            self.enqueue(node, self.machines[node].boot, Input::WritesGivenUp(0));
+        }
         self.pr_finish(ticket, outcome);
     }
 

@@ -97,6 +97,7 @@ impl World {
             }
             Input::PrDone(disk, op, outcome) => Event::PrDone { disk: *disk, op: *op, outcome: (**outcome).clone() },
             Input::Flushed(disk, op, good) => Event::Flushed { disk: *disk, op: *op, good: *good },
+            Input::WritesGivenUp(disk) => Event::WritesGivenUp(*disk),
             Input::Reads(reads) => Event::Reads(*reads),
             Input::Score(score) => Event::Score(*score),
             Input::Uplink(uplink) => Event::Uplink(*uplink),

@@ -411,7 +411,7 @@ impl World {
     }
 
     /// The mounts that work and that the agent has started. One that is being stopped writes no more.
-    pub(in crate::world) fn writing_resources(&self, node: usize) -> Vec<Resource> {
+    pub(crate) fn writing_resources(&self, node: usize) -> Vec<Resource> {
         let Host { held, jobs, .. } = &self.machines[node].host;
         let is_stopping =
             |resource| jobs.iter().any(|job| (job.resource, job.operation) == (resource, Operation::Stop));

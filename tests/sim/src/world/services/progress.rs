@@ -91,6 +91,9 @@ impl World {
             });
             unwanted.for_each(|spec| reasons.note(spec.id));
         }
+        if let Input::WritesGivenUp(disk) = input {
+            reasons.disk_faults.insert(usize::from(*disk), self.now);
+        }
         if let Input::PrDone(disk, _, outcome) = input {
             reasons.answered_ms.insert(usize::from(*disk), outcome.is_ok().then_some(machine.stepped_ms));
         }
