@@ -58,7 +58,8 @@ pub const SERVED: &str = "/storage/served-by-";
 pub const SERVES: &str = "lab: the service behind the mount runs";
 
 /// A small system with a login, and all that is needed to mount a GFS2.
-const PACKAGES: &str = "systemd-sysv,udev,kmod,iproute2,linux-image-amd64,initramfs-tools,busybox,zstd,gfs2-utils,dbus";
+const PACKAGES: &str =
+    "systemd-sysv,udev,kmod,iproute2,linux-image-amd64,initramfs-tools,busybox,zstd,gfs2-utils,dbus,nftables";
 /// The initramfs is made here but boots on another machine.
 const ADD_DRACUT: &str = r#"
 mkdir -p /etc/dracut.conf.d
@@ -260,7 +261,8 @@ fn untar(archive: &Path, tree: &Path) -> Result<()> {
 
 /// The archive of the system that `create` installs. It is kept in the cache under this name.
 fn cached(suite: &str, name: &str, create: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
-    let wanted = paths::cache()?.join(format!("debian-{suite}-{name}.tar"));
+    let packages = quorate::base::CRC32C.checksum(PACKAGES.as_bytes());
+    let wanted = paths::cache()?.join(format!("debian-{suite}-{packages:08x}-{name}.tar"));
     if wanted.exists() {
         return Ok(wanted);
     }
