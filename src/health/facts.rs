@@ -65,6 +65,10 @@ pub struct HostState {
     pub in_kernel_domain: bool,
     /// Reads from this node's root disk fail or hang.
     pub root_disk_is_in_trouble: bool,
+    /// The files of multipathd would let it undo a fence.
+    pub multipathd_is_unsafe: bool,
+    /// The firewall table of the DLM is needed, and cannot be loaded.
+    pub dlm_is_open: bool,
     /// The disks are files.
     pub is_emulated: bool,
     /// Nothing resets this machine if the agent hangs.

@@ -77,6 +77,7 @@ troubles! {
     BrokenLink, "broken-link", Degraded, "some members cannot reach each other";
     LargeFrames, "large-frames", Degraded, "the network drops large packets";
     Paths, "paths", Degraded, "a data disk has paths that are not in use";
+    Multipathd, "multipathd", Degraded, "the settings of multipathd could undo a fence";
     RootDisk, "root-disk", Degraded, "this node's root disk fails or hangs";
     DiskChange, "disk-change", Degraded, "a change of the data disks is not finished";
     KeyLeft, "key-left", Degraded, "a removed data disk still has a reservation key";
@@ -103,6 +104,7 @@ troubles! {
     Emulated, "emulated", Notice, "the disks are emulated: nothing is actually fenced";
     NoWatchdog, "no-watchdog", Notice, "the agent has no watchdog";
     ForgetsKeys, "forgets-keys", Notice, "the storage forgets its reservation keys on power loss";
+    OpenDlm, "open-dlm", Notice, "users of this node can connect to the DLM";
 }
 
 const _: () = assert!(Trouble::ALL.len() <= u64::BITS as usize, "`Troubles` has a bit for each kind");

@@ -51,6 +51,8 @@ pub fn facts<'a>(snapshot: &Snapshot<'a>) -> Facts<'a> {
         boots_with_another_config: agent.config.boots_with_another,
         in_kernel_domain: agent.in_kernel_domain,
         root_disk_is_in_trouble: agent.root_disk_is_in_trouble,
+        multipathd_is_unsafe: agent.gaps.multipath.is_some(),
+        dlm_is_open: agent.gaps.firewall.is_some(),
         is_emulated: agent.emulated,
         lacks_watchdog: !agent.has_watchdog,
         accepts_forgetful_targets: cluster.fencing.persist == Demand::Preferred,

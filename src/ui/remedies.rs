@@ -178,6 +178,12 @@ pub const fn remedy(trouble: Trouble) -> Remedy {
              returns.",
             "storage.md",
         ),
+        Trouble::Multipathd => (
+            "Correct the file that the alert names, and run `multipathd reconfigure`",
+            "With a reservation_key, multipathd registers paths by itself. Without quorate's files, it uses paths that \
+             are not registered. This node would not join after a reboot.",
+            "storage.md",
+        ),
         Trouble::RootDisk => (
             "Repair or replace the disk, or shut this node down.",
             "A node whose system disk fails cannot start or stop its services reliably, so its services move to \
@@ -331,6 +337,12 @@ pub const fn remedy(trouble: Trouble) -> Remedy {
             "After a power loss of the storage, an evicted node that has not rebooted can write until the disk is \
              reserved again.",
             "storage.md",
+        ),
+        Trouble::OpenDlm => (
+            "Install nftables, and the modules of the running kernel.",
+            "The DLM trusts every connection from a node's address. An nftables table keeps users and \
+             containers from it. The agent tries to load that table every 5 s.",
+            "network.md",
         ),
     };
     Remedy { next_step, background, page }

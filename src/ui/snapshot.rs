@@ -103,6 +103,20 @@ pub struct AgentInfo<'a> {
     pub root_disk_is_in_trouble: bool,
     /// A watchdog resets this machine if the agent hangs or is killed.
     pub has_watchdog: bool,
+    /// The safeguards of the operating system that are missing.
+    pub gaps: Gaps,
+}
+
+/// The reason why a safeguard is missing.
+pub type Gap = crate::base::Text<128>;
+
+/// The safeguards of the operating system that this node needs, and lacks.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Gaps {
+    /// The firewall table of the DLM cannot be loaded.
+    pub firewall: Option<Gap>,
+    /// The files of multipathd would let it undo a fence.
+    pub multipath: Option<Gap>,
 }
 
 /// The agent's knowledge of a data disk.

@@ -48,6 +48,7 @@ const FOR_RESOURCES: &[Need] = &[
     need("/sbin/mkfs.xfs", "xfsprogs"),
     need("/sbin/mkfs.btrfs", "btrfs-progs"),
     need("/usr/bin/ip", "iproute2"),
+    need("/usr/sbin/nft", "nftables"),
     need("/lib/systemd/system-generators/systemd-fstab-generator", "systemd"),
 ];
 

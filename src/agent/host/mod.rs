@@ -6,6 +6,7 @@ pub(super) mod last_run;
 pub mod memory;
 pub(super) mod readiness;
 pub(super) mod root_disk;
+pub(super) mod safeguards;
 pub(super) mod sleep;
 pub(super) mod system;
 pub(super) mod watchdog;

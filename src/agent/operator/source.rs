@@ -17,7 +17,7 @@ use crate::drv::os::{process, reset};
 use crate::health::Subjects;
 use crate::heuristics::Tracker;
 use crate::ui::date::WallClock;
-use crate::ui::snapshot::{ConfigInfo, HooksInfo};
+use crate::ui::snapshot::{ConfigInfo, Gaps, HooksInfo};
 use crate::ui::{AgentInfo, Counter, Memory, Pace, ServiceInfo, Snapshot, snapshot};
 use crate::wire::Refusal;
 
@@ -41,6 +41,7 @@ pub struct Source<'a> {
     pub config: ConfigInfo,
     pub emulated: bool,
     pub root_disk_is_in_trouble: bool,
+    pub gaps: Gaps,
     pub started_ms: u64,
     pub started_cpu_ms: u64,
 }
@@ -102,6 +103,7 @@ impl Source<'_> {
             emulated: self.emulated,
             is_init: process::is_init(),
             root_disk_is_in_trouble: self.root_disk_is_in_trouble,
+            gaps: self.gaps,
             in_kernel_domain: process::is_in_kernel_domain(),
             has_watchdog: reset::has_watchdog(),
         };

@@ -24,6 +24,7 @@ use super::dlm::plocks::PlockThread;
 use super::host::failed_starts::FailedStarts;
 use super::host::last_run::LastRun;
 use super::host::root_disk::{self, RootDisk};
+use super::host::safeguards::Safeguards;
 use super::host::sleep::Sleeper;
 use super::host::system::Host;
 use super::host::{early, memory, watchdog};
@@ -119,6 +120,7 @@ pub struct Agent {
     /// The state of the operating system last reported to the core.
     system: System,
     root_disk: RootDisk,
+    safeguards: Safeguards,
     /// Set while an operator's configuration waits for its copy on the quorum disk: the end of that wait.
     config_held_until_ms: Option<u64>,
     last_run: LastRun,
@@ -248,6 +250,7 @@ impl Agent {
             host: Host::new(emulated, early::is_daemon()),
             system: System::Booting,
             root_disk: RootDisk::start(root_disk::PROGRAM)?,
+            safeguards: Safeguards::start(emulate.as_deref())?,
             config_held_until_ms: None,
             last_run,
             failed_starts,

@@ -3,6 +3,7 @@
 use super::Agent;
 use crate::agent::config::reconfigure::Configs;
 use crate::agent::config::refusal::because;
+use crate::agent::host::safeguards::Uses;
 use crate::agent::host::system::Host;
 use crate::agent::machine::Machine;
 use crate::agent::net::courier::Courier;
@@ -12,6 +13,7 @@ use crate::base::{Account, Incarnation, NodeFailure, NodeSet, PrKey, Text};
 use crate::cluster::event::Event;
 use crate::cluster::leaving::Leaving;
 use crate::cluster::requests::{DEPARTURES_MAX, Departure};
+use crate::disk::NodeFlags;
 use crate::drv::os::{clock, process};
 use crate::ui::messages::WithNames;
 use crate::ui::{AgentEvent, Snapshot};
@@ -97,6 +99,8 @@ impl Agent {
         }
         self.spread(now_ms, &news);
         self.try_large_frames(news.peers);
+        let multipath = self.machine.disks.infos().iter().any(|disk| disk.paths.known > 0);
+        self.safeguards.check_again(&self.cluster, Uses { dlm: news.has_lockspaces && !self.emulated, multipath });
     }
 
     /// Tries the links to the peers that are alive, and tells the core if none of their large frames arrive.
@@ -131,6 +135,7 @@ impl Agent {
             config: self.config_info(),
             emulated: self.emulated,
             root_disk_is_in_trouble: self.root_disk.is_in_trouble(now_ms),
+            gaps: self.safeguards.gaps(),
             started_ms: self.started_ms,
             started_cpu_ms: self.started_cpu_ms,
         };
@@ -150,11 +155,13 @@ impl Agent {
     }
 }
 
-/// The input of the gossip, taken from a snapshot.
+/// The input of the gossip and of the safeguards, taken from a snapshot.
 #[derive(Default)]
 struct News {
     /// The peers that are heard.
     peers: NodeSet,
+    /// Any node has a lockspace.
+    has_lockspaces: bool,
     /// This node's accounts of the evictions of which it has no record yet.
     accounts: heapless::Vec<NodeFailure, DEPARTURES_MAX>,
 }
@@ -178,6 +185,7 @@ impl News {
             }),
         };
         let peers = status.nodes.iter().filter(|node| node.alive && node.id != status.node);
-        News { peers: peers.map(|node| node.id).collect(), accounts: evicted.map(account).collect() }
+        let has_lockspaces = status.nodes.iter().any(|node| node.flags.contains(NodeFlags::HAS_LOCKSPACES));
+        News { has_lockspaces, peers: peers.map(|node| node.id).collect(), accounts: evicted.map(account).collect() }
     }
 }

@@ -1,7 +1,7 @@
 quorate child forget-mounts
 cd /etc/quorate
 rm -f config modules allowed untyped-mounts no-watchdog by-setup iscsi-targets
-[ ! -e dlm.nft ] || nft delete table inet quorate || true
+nft delete table inet quorate 2>/dev/null || true
 [ ! -e firewalld-rules ] || while read -r zone rule; do
   set -- -q --zone "$zone" --remove-rich-rule "$rule"
   firewall-cmd "$@" && firewall-cmd --permanent "$@" || true

@@ -12,9 +12,10 @@ use super::plan::Goal;
 use super::ports::{BULK, arrival, port_name};
 use super::step::Plan;
 use super::survey::Survey;
-use super::system::{DLM_PORT, opens_firewall};
+use super::system::opens_firewall;
 use crate::cli::remote::{Dialogue, Machine, quote};
 use crate::config::defaults::PORT;
+use crate::drv::net::firewall::DLM_PORT;
 
 const TIMEOUT_S: u64 = 90;
 

@@ -7,9 +7,8 @@ use crate::base::mac;
 use crate::cli::remote::quote;
 use crate::config::service::Kind;
 use crate::config::{Cluster, Node};
+use crate::drv::net::firewall::DLM_PORT;
 
-/// The TCP port of the kernel's DLM.
-pub(super) const DLM_PORT: u16 = 21064;
 /// A zone and a rich rule of firewalld in each line. A purge of the package removes these rules.
 const FIREWALL_RULES: &str = "/etc/quorate/firewalld-rules";
 

@@ -6,7 +6,7 @@
 //! map is an exclusive open: the kernel refuses it while a map has the device, and afterwards refuses such a map.
 
 use std::fs::{self, File, OpenOptions};
-use std::io;
+use std::io::{self, BufRead, BufReader};
 use std::mem::MaybeUninit;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -26,7 +26,8 @@ use crate::scsi::{PrCommand, PrError, PrOutcome, PrReply, identity};
 /// Has a file named by the WWID of each guarded disk, and one named by the `diskseq` of each permitted path.
 const PERMITS: &str = "/run/quorate/paths";
 /// The udev rule and the blacklist.
-const PACKAGE_FILES: [&str; 2] = ["usr/lib/udev/rules.d/62-quorate-paths.rules", "etc/multipath/conf.d/quorate.conf"];
+pub const PACKAGE_FILES: [&str; 2] =
+    ["usr/lib/udev/rules.d/62-quorate-paths.rules", "etc/multipath/conf.d/quorate.conf"];
 /// An event that has had no effect is repeated after this time.
 const REPEAT_MS: u64 = 10_000;
 
@@ -56,15 +57,18 @@ pub fn check_map(device: &Path) -> Result<String, String> {
     }
 }
 
-fn check_setup(root: &Path) -> Result<(), String> {
+/// Fails if the files below `root` would let multipathd undo a fence.
+pub fn check_setup(root: &Path) -> Result<(), String> {
     if let Some(file) = PACKAGE_FILES.iter().find(|file| !root.join(file).exists()) {
         return Err(format!("/{file} is missing; unless this is the initramfs, reinstall the package"));
     }
     let more =
         entries(&root.join("etc/multipath/conf.d")).filter(|file| file.extension().is_some_and(|end| end == "conf"));
-    let sets_key = |line: &str| line.split_whitespace().next() == Some("reservation_key");
-    let registers =
-        |file: &PathBuf| fs::read(file).is_ok_and(|text| String::from_utf8_lossy(&text).lines().any(sets_key));
+    // By lines, because a file with the aliases of a large SAN may not fit into the agent's memory.
+    let sets_key = |line: Vec<u8>| String::from_utf8_lossy(&line).split_whitespace().next() == Some("reservation_key");
+    let registers = |file: &PathBuf| {
+        File::open(file).is_ok_and(|file| BufReader::new(file).split(b'\n').map_while(Result::ok).any(sets_key))
+    };
     match more.chain([root.join("etc/multipath.conf")]).find(registers) {
         Some(file) => Err(format!("multipathd could undo a fence; remove reservation_key from {}", file.display())),
         None => Ok(()),

@@ -1,5 +1,6 @@
 //! The network: datagrams, addresses, and announcements to neighbours.
 
+pub mod firewall;
 pub mod neighbours;
 pub mod ping;
 pub mod rtnetlink;

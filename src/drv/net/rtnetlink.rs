@@ -6,13 +6,13 @@ use std::ops::DerefMut;
 use std::os::fd::OwnedFd;
 
 use rustix::net::netlink::SocketAddrNetlink;
-use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketType};
+use rustix::net::{AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType};
 
 // linux/netlink.h, linux/rtnetlink.h, linux/if_addr.h, linux/if.h
 const NLM_F_REQUEST: u16 = 1;
 const NLM_F_ACK: u16 = 4;
 const NLM_F_REPLACE: u16 = 0x100;
-const NLM_F_DUMP: u16 = 0x300;
+pub(super) const NLM_F_DUMP: u16 = 0x300;
 const NLM_F_DUMP_INTR: u16 = 0x10;
 const NLM_F_CREATE: u16 = 0x400;
 const NLMSG_ERROR: u16 = 2;
@@ -55,7 +55,7 @@ const RTMSG_BYTES: usize = 12;
 const IFADDRMSG_BYTES: usize = 8;
 
 /// A request under construction.
-type Request = heapless::Vec<u8, 128>;
+pub(super) type Request = heapless::Vec<u8, 128>;
 
 /// Brings up an interface.
 pub fn link_up(index: u32) -> io::Result<()> {
@@ -232,7 +232,7 @@ fn dump<T>(
 }
 
 /// Passes the body of each message to `show`. False if the dump is inconsistent.
-fn read_dump(socket: &OwnedFd, show: &mut dyn FnMut(&[u8])) -> io::Result<bool> {
+pub(super) fn read_dump(socket: &OwnedFd, show: &mut dyn FnMut(&[u8])) -> io::Result<bool> {
     let mut answer = [0u8; 32 * 1024];
     loop {
         let (length, _) = rustix::net::recv(socket, &mut answer, RecvFlags::empty())?;
@@ -298,7 +298,7 @@ fn ip_attribute(request: &mut Request, kind: u16, ip: IpAddr) {
     }
 }
 
-fn header(kind: u16, flags: u16) -> Request {
+pub(super) fn header(kind: u16, flags: u16) -> Request {
     let mut request = Request::new();
     put(&mut request, &[0; 4]); // length, filled in by `finish`
     put(&mut request, &kind.to_ne_bytes());
@@ -308,24 +308,29 @@ fn header(kind: u16, flags: u16) -> Request {
     request
 }
 
-fn attribute(request: &mut Request, kind: u16, value: &[u8]) {
+pub(super) fn attribute(request: &mut Request, kind: u16, value: &[u8]) {
     put(request, &(4 + value.len() as u16).to_ne_bytes());
     put(request, &kind.to_ne_bytes());
     put(request, value);
 }
 
-fn put(request: &mut Request, bytes: &[u8]) {
+pub(super) fn put(request: &mut Request, bytes: &[u8]) {
     request.extend_from_slice(bytes).expect("four attributes of 16 bytes fit 128 bytes");
 }
 
-fn finish<R: DerefMut<Target = [u8]>>(mut request: R) -> R {
+pub(super) fn finish<R: DerefMut<Target = [u8]>>(mut request: R) -> R {
     let length = request.len() as u32;
     request[..4].copy_from_slice(&length.to_ne_bytes());
     request
 }
 
 fn send(request: &[u8]) -> io::Result<OwnedFd> {
-    let socket: OwnedFd = rustix::net::socket(AddressFamily::NETLINK, SocketType::RAW, None)?;
+    send_by(None, request)
+}
+
+/// `None` is the protocol of rtnetlink.
+pub(super) fn send_by(protocol: Option<Protocol>, request: &[u8]) -> io::Result<OwnedFd> {
+    let socket = rustix::net::socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, protocol)?;
     rustix::net::sendto(&socket, request, SendFlags::empty(), &SocketAddrNetlink::new(0, 0))?;
     Ok(socket)
 }

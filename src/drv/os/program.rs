@@ -24,8 +24,8 @@ const OUTPUT_BYTES_MAX: usize = 1024;
 /// Maximum reads after the program has exited. A leftover child could write forever.
 const READS_AFTER_END_MAX: usize = 64;
 
-/// Programs that may run at the same time: one per heuristic, followed by one per hook, and a tool.
-const PLACES: usize = HEURISTICS_MAX + HOOKS_MAX + 1;
+/// Programs that may run at the same time: one per heuristic, followed by one per hook, nft, and a tool.
+const PLACES: usize = HEURISTICS_MAX + HOOKS_MAX + 2;
 /// PATH of programs with a minimal environment.
 pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
@@ -68,6 +68,13 @@ pub fn run_hook(hook: usize, argv: &str, environment: &[(&str, &str)], timeout: 
     let mut command = command(argv.split('\0'));
     command.env_clear().env("PATH", PATH).envs(environment.iter().copied());
     run_command(HEURISTICS_MAX + hook, command, timeout)
+}
+
+/// Runs these commands of nft, with only PATH in its environment. Only one thread may call this.
+pub fn run_nft(commands: &str, timeout: Duration) -> (Outcome, Output) {
+    let mut command = command(["nft", commands].into_iter());
+    command.env_clear().env("PATH", PATH);
+    run_command(HEURISTICS_MAX + HOOKS_MAX, command, timeout)
 }
 
 /// Runs a tool of the system, with only PATH in its environment. True if it succeeds. Only one thread may call this.

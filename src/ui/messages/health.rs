@@ -221,6 +221,11 @@ pub fn advise(snapshot: &Snapshot<'_>, reason: Reason, emit: Emit<'_>) -> fmt::R
              daemons keep running. The agent's startup log says why"
         )),
         Trouble::ForgetsKeys => forgets_keys(snapshot, emit),
+        Trouble::Multipathd if let Some(why) = agent.gaps.multipath => emit(format_args!("{why}")),
+        Trouble::OpenDlm if let Some(why) = agent.gaps.firewall => emit(format_args!(
+            "any user of this node can connect to the DLM and damage shared file systems, because the firewall table \
+             cannot be loaded: {why}"
+        )),
         _ => Ok(()),
     }
 }

@@ -78,6 +78,7 @@ pub fn with_snapshot<T>(
         is_init: true,
         in_kernel_domain: false,
         root_disk_is_in_trouble: false,
+        gaps: Default::default(),
         hooks: Default::default(),
         has_watchdog: true,
         fstab: &[],

@@ -4,6 +4,7 @@ mod access;
 pub mod apply;
 mod boot;
 mod early;
+mod firewall;
 mod first_process;
 mod hooks;
 mod low_score;

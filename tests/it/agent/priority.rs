@@ -46,6 +46,7 @@ fn threads_for_heartbeats_and_disks_have_real_time_priority() {
         of("last-run", ORDINARY),
         of("mounts", ORDINARY),
         of("root-disk", ORDINARY),
+        of("safeguards", ORDINARY),
         of("uplink", ORDINARY),
         of("zone", ORDINARY),
     ]);

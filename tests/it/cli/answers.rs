@@ -21,8 +21,8 @@ use quorate::scsi::PrError;
 use quorate::ui::console::Console;
 use quorate::ui::messages::gate_line;
 use quorate::ui::render::render;
-use quorate::ui::snapshot::DeviceNode;
 use quorate::ui::snapshot::Leaving;
+use quorate::ui::snapshot::{DeviceNode, Gap, Gaps};
 use quorate::ui::{
     AgentEvent, AgentInfo, Form, LockspaceInfo, LockspaceState, LockspaceWait, MountInfo, MountState, MountWait,
     Snapshot, Topic, answer,
@@ -592,6 +592,17 @@ fn status_names_selinux_if_the_agent_is_in_the_domain_of_the_kernel() {
             render(Topic::Details, Form::Text, &snapshot, &mut text).unwrap();
             assert_eq!(text.contains("ALARM: SELinux"), in_kernel_domain, "{text}");
         }
+    });
+}
+
+#[test]
+fn status_names_the_file_with_which_multipathd_could_undo_a_fence() {
+    with(&active(), &cluster(), |snapshot| {
+        let gaps = Gaps { multipath: Some(Gap::written("remove it from /etc/multipath.conf")), firewall: None };
+        let snapshot = Snapshot { agent: &AgentInfo { gaps, ..*snapshot.agent }, ..*snapshot };
+        let mut text = String::new();
+        render(Topic::Details, Form::Text, &snapshot, &mut text).unwrap();
+        assert!(text.contains("remove it from /etc/multipath.conf"), "{text}");
     });
 }
 
