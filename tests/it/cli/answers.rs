@@ -579,6 +579,7 @@ fn a_file_system_beyond_the_data_disks_is_an_alarm_that_names_its_device() {
             let mut text = String::new();
             render(Topic::Details, form, &snapshot, &mut text).unwrap();
             assert!(text.contains(&format!("{start}{alarm}")), "{text}");
+            assert!(text.contains("confirm-off"), "no way out of a held recovery: {text}");
         }
     });
 }
