@@ -235,7 +235,11 @@ fn absent_nodes(facts: &Facts<'_>, emit: Emit<'_>) {
         _ => Some(PLANNED_MS),
     };
     for grace_ms in [0, BRIEF_MS, PLANNED_MS] {
-        emit(Trouble::NodeOffline.after(grace_ms).of_nodes(status.nodes_with(|node| grace_of(node) == Some(grace_ms))));
+        let nodes = status.nodes_with(|node| grace_of(node) == Some(grace_ms));
+        // The view can still list a node whose next boot was heard for a moment.
+        let is_listed = !nodes.intersection(status.out_of_earshot()).is_empty();
+        let hides_a_service = is_listed && has_service_out_of_sight(facts);
+        emit(Trouble::NodeOffline.after(grace_ms).of_nodes(nodes).outage_if(hides_a_service));
     }
 }
 

@@ -179,7 +179,7 @@ fn with_gfs2(world: &mut World) -> &mut World {
 
 #[test]
 fn an_outage_is_degraded_from_its_first_moment_and_pages_nobody() {
-    let outages: [(Edit, &str); 13] = [
+    let outages: [(Edit, &str); 14] = [
         (|w| w.and(|w| w.status.gate_open = None), "not-joined"),
         (|w| w.is(1, State::Stopped), "service-down"),
         (|w| w.is(1, State::Starting), "service-down"),
@@ -190,6 +190,7 @@ fn an_outage_is_degraded_from_its_first_moment_and_pages_nobody() {
         (|w| w.agreed(Verb::Freeze, None).is(1, State::Stopped), "service-down"),
         (|w| w.and(|w| w.status.impediment = Some(Impediment::Silent(set(&[1])))), "service-down"),
         (|w| w.is(1, State::Stopped).is(2, State::Running).and(|w| w.status.nodes[1].alive = false), "broken-link"),
+        (|w| off(w, 2).is(1, State::Stopped).is(2, State::Running), "node-offline"),
         (blocked, "blocked"),
         (|w| with_gfs2(w).and(|w| w.status.disks[0].usable = false), "data-disk"),
         (|w| with_gfs2(w).and(|w| w.status.stage = Stage::Committed), "view-not-active"),
