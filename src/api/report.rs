@@ -50,19 +50,12 @@ pub struct Reason {
 
 #[derive(Debug, Clone, Deserialize)]
 pub struct Status {
-    #[serde(default)]
-    pub health: Option<HealthReport>,
-    #[serde(default)]
+    pub health: HealthReport,
     pub may_fail: u32,
-    #[serde(default)]
     pub version: String,
-    #[serde(default)]
     pub node_name: String,
-    #[serde(default)]
     pub emulated: bool,
-    #[serde(default)]
     pub needs_reboot: Option<String>,
-    #[serde(default)]
     pub mounts: Vec<Mount>,
     pub config_version: u32,
     pub incarnation: u32,
@@ -195,9 +188,7 @@ impl View {
 #[derive(Debug, Clone, Default, Deserialize)]
 pub struct Services {
     pub services: Vec<Service>,
-    #[serde(default)]
     pub drained: Vec<u8>,
-    #[serde(default)]
     pub outdated: Vec<Outdated>,
 }
 
@@ -206,7 +197,6 @@ pub struct Services {
 pub struct Outdated {
     pub name: String,
     pub node: String,
-    #[serde(default)]
     pub stuck: bool,
 }
 
@@ -230,36 +220,28 @@ impl Services {
 #[derive(Debug, Clone, Deserialize)]
 pub struct Service {
     pub name: String,
-    #[serde(default)]
     pub state: ServiceState,
     pub owner: Option<String>,
     /// The node that would take it over.
-    #[serde(default)]
     pub next: Option<String>,
     pub enabled: bool,
     pub frozen: bool,
-    #[serde(default)]
     pub failback: bool,
     pub moved_to: Option<String>,
-    #[serde(default)]
     pub strays: Vec<u8>,
-    #[serde(default)]
     pub tainted: Vec<u8>,
     /// The standbys that warn that a start may fail.
-    #[serde(default)]
     pub warned: Vec<u8>,
-    #[serde(default)]
     pub obstacles: Vec<Obstacle>,
 }
 
 /// The states of a service that commands tell apart.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ServiceState {
     Running,
     Stuck,
     Unknown,
-    #[default]
     #[serde(other)]
     Other,
 }
@@ -268,11 +250,8 @@ pub enum ServiceState {
 pub struct ConfigStatus {
     pub cluster: String,
     pub active: Stamp,
-    #[serde(default)]
     pub staged: Option<Stamp>,
-    #[serde(default)]
     pub refused: Option<Stamp>,
-    #[serde(default)]
     pub restart_due: bool,
 }
 
@@ -307,6 +286,5 @@ impl Report for Keys {
 #[derive(Debug, Clone, Deserialize)]
 pub struct DataDisk {
     pub device: String,
-    #[serde(default)]
     pub role: String,
 }

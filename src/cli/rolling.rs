@@ -179,9 +179,8 @@ impl<'a> Round<'a> {
 
     /// The first reason for bad health, also one that is still pending. Nodes that are off are no reason.
     fn trouble(&self, turn: &Turn<'_>, status: &Status) -> Option<String> {
-        let Some(health) = &status.health else { return Some("its agent is too old to report its health".into()) };
         let is_excused = |reason: &Reason| reason.kind == Trouble::NodeOffline.as_str() && self.lacks_only_off(turn);
-        let mut reasons = health.reasons.iter().filter(|reason| is_obstacle(reason) && !is_excused(reason));
+        let mut reasons = status.health.reasons.iter().filter(|reason| is_obstacle(reason) && !is_excused(reason));
         let first = reasons.next()?;
         Some(match reasons.count() {
             0 => first.text.clone(),
@@ -380,7 +379,7 @@ fn fresh_status(machine: &Machine) -> Result<Status, String> {
 }
 
 fn is_not_installed(status: &Status) -> bool {
-    status.health.iter().flat_map(|health| &health.reasons).any(|reason| reason.kind == Trouble::NotInstalled.as_str())
+    status.health.reasons.iter().any(|reason| reason.kind == Trouble::NotInstalled.as_str())
 }
 
 /// A file system that the node had at the start, and lacks now. The health does not tell of one with `noauto`.

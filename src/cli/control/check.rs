@@ -54,9 +54,7 @@ impl CheckCommand {
 
 /// The verdict, the text, and the performance data with their separator.
 fn of_status(status: &Status, services: &Services) -> (Option<Health>, String, String) {
-    let Some(health) = &status.health else {
-        return (None, "the agent is of an older version; reboot this node".into(), String::new());
-    };
+    let health = &status.health;
     let is_named = |reason: &&Reason| !reason.pending || reason.outage || health.state == Health::Ok;
     let mut reasons: Vec<_> = health.reasons.iter().filter(is_named).collect();
     sort_short(&mut reasons, |reason| std::cmp::Reverse(reason.health));

@@ -90,7 +90,7 @@ fn healthy(watch: &Watch<'_>) -> Result<()> {
     watch.together(&NODES)?;
     NODES.into_iter().try_for_each(|id| {
         wait::until(&format!("node {id} to be healthy"), TOLD_WITHIN, || {
-            Ok(watch.status(id)?.health.filter(|health| health.reasons.is_empty()).map(drop))
+            Ok(watch.status(id)?.health.reasons.is_empty().then_some(()))
         })
     })
 }
