@@ -67,8 +67,15 @@ systemctl -q disable quorate.service || true
 
 %postun
 [ "$1" = 0 ] || exit 0
-set -- remove
+# rpm has no purge that could follow, and the cluster secret must not stay.
+postrm() (
 @postrm@
+)
+versions=$1
+postrm remove
+removed=$?
+postrm purge
+exit $((removed || $?))
 
 %files
 %dir /etc/quorate

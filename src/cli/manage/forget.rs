@@ -32,7 +32,7 @@ pub(super) fn settings() -> String {
     format!("[ ! -e {file} ] || sed -i '\\|^{USE_LVMLOCKD}$|d' {file}\n{}", include_str!("forget.sh"))
 }
 
-/// The command that deletes the file, which has the cluster's secret.
+/// The command that deletes the file, which has the cluster's secret, and the drafts of interrupted writes.
 pub(super) fn source() -> String {
-    format!("rm -f {SOURCE}~ {SOURCE}; sync")
+    format!("rm -f /etc/quorate/*.new /etc/quorate/draft-*.toml {SOURCE}~ {SOURCE}; sync")
 }

@@ -44,9 +44,14 @@ impl Deb {
 
 /// Builds the binary and both packages. Returns their paths.
 pub fn both(dir: &Path) -> Result<[PathBuf; 2]> {
+    with_binary(&build::binary()?, dir)
+}
+
+/// Builds both packages with this binary. Returns their paths.
+pub(super) fn with_binary(binary: &Path, dir: &Path) -> Result<[PathBuf; 2]> {
     let path = |name: &str, machine: &str| dir.join(format!("{name}_{}_{machine}.deb", super::version()));
     let (agent, page) = (path("quorate", "amd64"), path("cockpit-quorate", "all"));
-    write(&build::binary()?, &agent)?;
+    write(binary, &agent)?;
     pack("cockpit-quorate", "cockpit", &page, |_| Ok(()))?;
     Ok([agent, page])
 }

@@ -28,14 +28,20 @@ impl Rpm {
 
 /// Builds the binary and both packages. Returns their paths.
 pub fn both(dir: &Path) -> Result<[PathBuf; 2]> {
+    let scratch = tempfile::tempdir()?;
+    convert(&deb::both(scratch.path())?, &super::version(), dir)
+}
+
+/// Makes the packages from the two Debian packages.
+fn convert(debs: &[PathBuf; 2], version: &str, dir: &Path) -> Result<[PathBuf; 2]> {
     apt::ensure_program("/usr/bin/rpmbuild", "rpm")?;
-    let (scratch, dist, version) = (tempfile::tempdir()?, paths::workspace().join("dist"), super::version());
+    let (scratch, dist) = (tempfile::tempdir()?, paths::workspace().join("dist"));
     let top = scratch.path();
     fs::create_dir(top.join("trees"))?;
-    for (deb, tree) in deb::both(top)?.iter().zip(["trees/agent", "trees/page"]) {
+    for (deb, tree) in debs.iter().zip(["trees/agent", "trees/page"]) {
         process::output(Command::new("dpkg-deb").arg("--raw-extract").arg(deb).arg(top.join(tree)))?;
     }
-    let spec = fs::read_to_string(dist.join("quorate.spec"))?.replace("@VERSION@", &version);
+    let spec = fs::read_to_string(dist.join("quorate.spec"))?.replace("@VERSION@", version);
     let mut spec = spec.replace("@DATE@", &changelog::date("+%a %b %d %Y")?);
     for name in ["preinst", "postinst", "prerm", "postrm"] {
         let script = fs::read_to_string(dist.join("debian/DEBIAN").join(name))?.replace('%', "%%");
@@ -60,4 +66,25 @@ pub fn lint() -> Result<()> {
     apt::ensure_for_packages()?;
     let filters = paths::workspace().join("dist/rpmlint.toml");
     process::run(Command::new("rpmlint").arg("--config").arg(filters).args(both(&paths::lab())?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test::skips::{self, NeedsRoot};
+
+    #[test]
+    fn a_removal_deletes_the_secret_and_an_upgrade_keeps_it() {
+        if !process::is_root() {
+            return skips::tell(&NeedsRoot("to install packages in a root of their own".into()).into()).unwrap();
+        }
+        let scratch = tempfile::tempdir().unwrap();
+        let (dir, binary) = (scratch.path(), scratch.path().join("binary"));
+        fs::write(&binary, "#!/bin/sh\n").unwrap();
+        let debs = deb::with_binary(&binary, dir).unwrap();
+        let [earlier, later] = ["1.0.0~dev", "1.0.0"].map(|version| convert(&debs, version, dir).unwrap());
+        let mut script = Command::new("unshare");
+        script.args(["--mount", "--net", "sh", "-c", include_str!("removal.sh"), "sh"]);
+        process::output(script.args([&debs[0], &earlier[0], &later[0]]).current_dir(dir)).unwrap();
+    }
 }
