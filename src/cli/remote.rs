@@ -25,11 +25,14 @@ const ERRORS_BYTES_MAX: usize = 2048;
 const LOGIN_TIMEOUT_S: u64 = 300;
 /// The exit code of ssh for its own failures.
 const SSH_FAILED: i32 = 255;
+/// A word for sh that names the pipes of its standard input and output.
+const PIPES: &str = r#""$(readlink /proc/$$/fd/0 /proc/$$/fd/1)""#;
 
 /// A machine on which commands run as root.
 pub struct Machine {
     link: Option<Link>,
     sudo: Sudo,
+    streams: Streams,
 }
 
 /// A shared ssh connection, whose socket lies in a private directory.
@@ -44,6 +47,16 @@ enum Sudo {
     NotNeeded,
     WithoutPassword,
     Password(String),
+}
+
+/// What sudo does with the input and output of a command, which may have the cluster secret.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Streams {
+    Unknown,
+    /// The command gets those of the login.
+    Direct,
+    /// sudo passes them through pipes of its own, as it does to record them (`log_input`, `log_output`).
+    Relayed,
 }
 
 /// Why no commands can run on a machine. Each has sentences that name the machine and the way out.
@@ -94,7 +107,7 @@ pub fn quote(word: &str) -> String {
 impl Machine {
     /// This machine, with the rights of this process.
     pub fn local() -> Machine {
-        Machine { link: None, sudo: Sudo::NotNeeded }
+        Machine { link: None, sudo: Sudo::NotNeeded, streams: Streams::Direct }
     }
 
     /// Logs in to `[USER@]HOST`. Passwords are asked for only on a terminal.
@@ -109,9 +122,10 @@ impl Machine {
         let directory = format!("/tmp/quorate-ssh-{token}");
         let created = std::fs::DirBuilder::new().mode(0o700).create(&directory);
         created.map_err(|error| NoAccess::Refused(format!("Cannot create {directory}: {error}.")))?;
-        let mut machine = Machine { link: Some(Link { host: host.into(), directory, token }), sudo: Sudo::NotNeeded };
+        let mut machine = Machine { link: Some(Link { host: host.into(), directory, token }), ..Machine::local() };
         if !block_on(machine.log_in())? {
             block_on(machine.become_root()).map_err(NoAccess::Refused)?;
+            block_on(machine.check_streams()).map_err(NoAccess::Refused)?;
         }
         Ok(machine)
     }
@@ -142,23 +156,45 @@ impl Machine {
     }
 
     async fn become_root(&mut self) -> Result<(), String> {
-        self.sudo = Sudo::WithoutPassword;
-        let mut tried = self.run("true", 60).await;
+        (self.sudo, self.streams) = (Sudo::WithoutPassword, Streams::Unknown);
+        let comparison = format!(r#"[ "$0" != {PIPES} ] || echo same"#);
+        let mut tried = self.run(&comparison, 60).await;
         for _ in 0..3 {
             if tried.as_ref().is_err_and(|why| why.contains("password"))
                 && let Some(password) = ask_password(self.name())
             {
                 self.sudo = Sudo::Password(password);
-                tried = self.run("true", 60).await;
+                tried = self.run(&comparison, 60).await;
             }
         }
-        let Err(why) = tried else { return Ok(()) };
+        let why = match tried {
+            Ok(answer) => {
+                self.streams = if answer.trim() == "same" { Streams::Direct } else { Streams::Relayed };
+                return Ok(());
+            }
+            Err(why) => why,
+        };
         let hint = if why.contains("must have a tty") {
             "Log in as root, or add `Defaults:USER !requiretty` to its sudoers."
         } else {
             "Log in as root, or as a user who may use sudo. A password for sudo can only be typed on a terminal."
         };
         Err(format!("Cannot become root on {} ({}). {hint}", self.name(), last_line(&why)))
+    }
+
+    /// Refuses a machine whose commands cannot open the pipes of the login.
+    async fn check_streams(&self) -> Result<(), String> {
+        if self.streams == Streams::Direct {
+            return Ok(());
+        }
+        self.run("true", 60).await.map(drop).map_err(|why| {
+            format!(
+                "sudo on {} would record the cluster secret ({}). Log in as root, or add `Defaults:USER !log_input, \
+                 !log_output` to its sudoers.",
+                self.name(),
+                last_line(&why)
+            )
+        })
     }
 
     /// Runs `script` with sh. Returns its standard output, or its complaint if it fails.
@@ -177,27 +213,40 @@ impl Machine {
     pub async fn start(&self, script: &str) -> Result<Dialogue, String> {
         let script = format!("export LC_ALL=C PATH=\"$PATH:/usr/sbin:/sbin\"; {script}");
         let Some(link) = &self.link else { return Dialogue::spawn("sh", Command::new("sh").args(["-c", &script])) };
-        // With -k sudo ignores cached credentials, so it always consumes the password and the script never sees it.
-        let sudo = match self.sudo {
-            Sudo::NotNeeded => "",
-            Sudo::WithoutPassword => "env LC_ALL=C sudo -k -n ",
-            Sudo::Password(_) => "env LC_ALL=C sudo -k -S -p '' ",
-        };
-        let mut dialogue = link.start(&["-oBatchMode=yes", "-oControlMaster=no"], sudo, &script)?;
+        let mut dialogue = link.start(&["-oBatchMode=yes", "-oControlMaster=no"], &self.launcher(), &script)?;
         if let Sudo::Password(password) = &self.sudo {
             dialogue.send(password, 60).await?;
         }
         Ok(dialogue)
     }
+
+    /// The words that run the command behind them as root.
+    fn launcher(&self) -> String {
+        // With -k sudo ignores cached credentials, so it always consumes the password and the script never sees it.
+        let (sudo, password) = match self.sudo {
+            Sudo::NotNeeded => return String::new(),
+            Sudo::WithoutPassword => ("env LC_ALL=C sudo -k -n", "true"),
+            Sudo::Password(_) => ("env LC_ALL=C sudo -k -S -p ''", r#"{ IFS= read -r line; printf '%s\n' "$line"; }"#),
+        };
+        let script = match self.streams {
+            Streams::Direct => return format!("{sudo} "),
+            // The command gets the pipes of the login as `$0`.
+            Streams::Unknown => format!(r#"{sudo} "$@" {PIPES}"#),
+            // The command opens the pipes of the login itself. sudo still records the command line and standard error.
+            Streams::Relayed => format!(r#"{password} | {sudo} sh -c 'exec "$@" <$0/0 >$0/1' /proc/$$/fd "$@""#),
+        };
+        format!("sh -c {} sh ", quote(&script))
+    }
 }
 
 impl Link {
-    /// Starts `script` between the marks. `sudo` precedes the shell that runs it.
-    fn start(&self, options: &[&str], sudo: &str, script: &str) -> Result<Dialogue, String> {
+    /// Starts `script` between the marks. `launcher` precedes the shell that runs it.
+    fn start(&self, options: &[&str], launcher: &str, script: &str) -> Result<Dialogue, String> {
         // The command line does not contain the mark, since a login may print that too.
         let mark = format!("printf '<%s>' {0}; printf '<%s>' {0} >&2", self.token);
         let marked = format!("{mark}\n({script}\n)\ncode=$?; {mark}; exit $code");
-        let mut dialogue = Dialogue::spawn("ssh", self.ssh(options).arg(format!("{sudo}sh -c {}", quote(&marked))))?;
+        let mut dialogue =
+            Dialogue::spawn("ssh", self.ssh(options).arg(format!("{launcher}sh -c {}", quote(&marked))))?;
         dialogue.output.expect_mark(&format!("<{}>", self.token));
         Ok(dialogue)
     }

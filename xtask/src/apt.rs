@@ -66,6 +66,9 @@ const FOR_PAGE: &[Need] = &[
 /// Required by the test of the playbook in docs/guide/automation.md.
 const FOR_PLAYBOOK: &[Need] = &[need("/usr/bin/ansible-playbook", "ansible-core")];
 
+/// Required by the test that keeps the cluster secret out of sudo's logs.
+const FOR_SETUP: &[Need] = &[need("/usr/bin/sudo", "sudo")];
+
 /// Required to build and check our packages.
 const FOR_PACKAGES: &[Need] =
     &[need("/usr/bin/lintian", "lintian"), need("/usr/bin/rpmlint", "rpmlint"), need("/usr/bin/rpmbuild", "rpm")];
@@ -76,7 +79,7 @@ const fn need(path: &'static str, package: &'static str) -> Need {
 
 /// Installs all that `cargo xtask test` needs, at once.
 pub fn ensure_for_tests() -> Result<()> {
-    ensure(&[FOR_IMAGES, FOR_VMS, FOR_DISKS, FOR_RESOURCES, FOR_PACKAGES, FOR_PAGE, FOR_PLAYBOOK].concat())
+    ensure(&[FOR_IMAGES, FOR_VMS, FOR_DISKS, FOR_RESOURCES, FOR_PACKAGES, FOR_PAGE, FOR_PLAYBOOK, FOR_SETUP].concat())
 }
 
 /// Ensures that images can be built.

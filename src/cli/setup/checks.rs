@@ -61,13 +61,6 @@ pub(super) fn systems(options: &SetupCommand, machines: &[Survey], plan: &mut Pl
             ));
         }
     }
-    // On this machine the key does not pass through sudo.
-    if let Some(names) = names(&machines[1..], &|machine| machine.has("sudo-records")) {
-        plan.warn(format!(
-            "sudo on {names} records the input or output of commands, so its logs would contain the cluster secret. \
-             Let setup log in as root there, or add `Defaults:USER !log_input, !log_output` to its sudoers."
-        ));
-    }
     let is_held = |machine: &Survey| machine.has("watchdog-open") && !machine.has("agent") && !leaves_watchdog(machine);
     if let Some(names) = names(machines, &is_held) {
         plan.warn(format!(

@@ -9,11 +9,6 @@ fact "hypervisor $(systemd-detect-virt)"
 # Azure marks its VMs with this asset tag, by which cloud-init knows it too.
 ! grep -qx 7783-7084-3265-9085-8269-3286-77 /sys/class/dmi/id/chassis_asset_tag ||
 	echo azure
-# A later setting, or the tag of a command, overrides an earlier one.
-[ -z "$SUDO_USER" ] || sudo -l -U "$SUDO_USER" | tr 'A-Z' 'a-z' | tr -cs '!a-z_' '\n' | awk '
-	{ is_on = !sub(/^(!|no)/, "") }
-	/^log_(input|output|stdin|stdout)$/ { logs[$0] = is_on }
-	END { for (stream in logs) if (logs[stream]) print "sudo-records" }'
 quorate version
 [ ! -e /var/lib/dpkg/info/quorate.list ] || echo packaged
 for program in apt-get dnf zypper lvm lvmlockd multipath mkfs.gfs2 mkfs.ocfs2 mkfs.ext4 mkfs.xfs sfdisk nft semodule; do

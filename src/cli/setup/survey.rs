@@ -15,6 +15,12 @@ use crate::ui::printable::printable;
 static DISKS: &str = include_str!("disks.sh");
 /// The start of each script that prints facts.
 pub(in crate::cli) static FACT: &str = include_str!("fact.sh");
+/// Prints one more reason for a late start. The package, which has the same rule, may not be installed yet.
+const ENCRYPTION: &str = concat!(
+    "(\n",
+    include_str!("../../../dist/debian/root/usr/lib/quorate/is-encrypted"),
+    ") && echo late an encrypted root\n"
+);
 const TIMEOUT_S: u64 = 180;
 
 /// The facts about one machine.
@@ -312,7 +318,8 @@ pub(in crate::cli) async fn everything(machine: &Machine, before: &str, more: &s
     let (before_s, time, after_s) = (now_s(), machine.run("date +%s", TIMEOUT_S).await?, now_s());
     let time_s: i64 = time.trim().parse().map_err(|_| "it does not report its time")?;
     let ahead_s = time_s - time_s.max(before_s).min(after_s);
-    let output =
-        machine.run(&[before, FACT, DISKS, include_str!("machine.sh"), more, "true"].concat(), TIMEOUT_S).await?;
+    let output = machine
+        .run(&[before, FACT, DISKS, include_str!("machine.sh"), ENCRYPTION, more, "true"].concat(), TIMEOUT_S)
+        .await?;
     Ok(format!("clock {ahead_s}\n{output}"))
 }

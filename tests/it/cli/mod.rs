@@ -12,6 +12,7 @@ mod qdisk_commands;
 mod qdisk_show;
 mod requests;
 mod rhcs;
+mod secret;
 mod service_commands;
 mod service_texts;
 mod setup;

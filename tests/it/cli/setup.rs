@@ -303,17 +303,6 @@ fn the_owners_of_a_services_files_have_the_same_ids_on_all_nodes() {
 }
 
 #[test]
-fn a_sudo_that_would_record_the_key_is_named_before_the_key_is_sent() {
-    let Some(machines) = Machines::new("a_sudo_that_would_record_the_key") else { return };
-    machines.stand_in("sudo", "cat /etc/sudo-list");
-    for (host, list) in [("n2", "env_reset, log_input, use_pty"), ("n3", "log_output, !log_output; NOLOG_INPUT: ALL")] {
-        fs::write(machines.0.0.join(host).join("sudo-list"), list).unwrap();
-        fs::write(machines.0.0.join(host).join("login"), "export SUDO_USER=anna").unwrap();
-    }
-    machines.expect(&format!("{SETUP} --dry-run"), 0, &["sudo on n2 records"]);
-}
-
-#[test]
 fn selinux_counts_only_with_a_policy() {
     let Some(machines) = Machines::new("selinux_counts_only_with_a_policy") else { return };
     let plan_with = |directory: &str| {
