@@ -117,7 +117,8 @@ fn the_most_services_pass_every_command() {
         (file(3, &most_services(3, 60, 5000)), "the services take more than 28672 bytes"),
         (file(NODES_MAX, &most_services(16, 51, 5000)) + &probes, "has more than 32768 bytes"),
         (format!("{long} = [{}]", "'abcde',".repeat(8100)), "more than 6144 values"),
-        (format!("{}a = 1", "abcdefg.".repeat(8100)), "such a long name"),
+        (format!("{}a = 1", "abcdefg.".repeat(8100)), "max recursion depth"),
+        (format!("{long}.{long}.a = 1"), "such a long name"),
         ((0..2700).map(|n| format!("[[t{n:018}]]\n")).collect(), "unknown name"),
     ] {
         let (code, _, err) = quorate(&["diff", &blob, &write(&dir, "large", &text, 0o600)]);
