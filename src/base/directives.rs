@@ -11,7 +11,7 @@ use super::{NodeId, NodeSet, ServiceId, serde_array};
 pub enum Verb {
     /// Let the service run, on the named node if there is one, and forget its failures.
     Start = 1,
-    /// Stop the service, and keep it stopped.
+    /// Stop the service, and keep it stopped. A named node gets its devices for a repair (rule X6).
     Stop,
     /// Stop the service and start it on the same node.
     Restart,
@@ -81,6 +81,11 @@ pub struct ServiceRequest {
 }
 
 impl ServiceRequest {
+    /// Does it give the devices of a stopped service to a node?
+    pub fn is_repair(&self) -> bool {
+        self.verb == Verb::Stop && self.node.is_some()
+    }
+
     /// May it stop a service that is then to start again?
     pub fn interrupts(&self) -> bool {
         matches!((self.verb, self.node), (Verb::Restart | Verb::Move | Verb::Drain, _) | (Verb::Start, Some(_)))

@@ -3,6 +3,7 @@
 pub mod crc32c;
 pub mod directives;
 pub mod durations;
+pub mod guards;
 pub mod ids;
 pub mod key;
 pub mod limits;

@@ -226,7 +226,7 @@ pub enum Fault {
     Forgotten,
     /// Only for a start: the operating system has begun to shut down.
     Shutdown,
-    /// A program, such as fsck, has the device open for writing. No node may mount it (rule V4).
+    /// A program, such as fsck, has the device open for writing on this node (rules X5 and X6).
     Written,
     /// Only for a warning: another machine answers for the address.
     AddressTaken,
@@ -377,6 +377,7 @@ pub struct ServiceReport {
     /// A start or a stop is in flight. In the state `Unknown` it is the stop of an outdated service in its way.
     pub busy: bool,
     /// In the state `Running`: a resource has passed no check since its start, its failure, or an operator's request.
+    /// In a repair: not all devices are released yet.
     pub awaits_check: bool,
     /// Why the node could not start it now. The owner reports this too, and keeps the service until it is moved.
     pub obstacle: Option<Obstacle>,
@@ -389,7 +390,8 @@ pub struct ServiceReport {
     pub on_stuck: OnStuck,
     /// Writes of the service may have been given up here, and may still reach a disk (rule V7).
     pub tainted: bool,
-    /// A program on this node has a device of the service open for writing, as fsck does (rule V4).
+    /// The node holds the service for a repair, or its stop waits for a program such as fsck (rule X6). An agent of
+    /// 0.2.0 also sets this on a standby, where it cannot keep a program from writing.
     pub has_writer: bool,
     /// The service ran here until a new configuration changed its resources.
     pub was_here: bool,
@@ -413,6 +415,22 @@ impl ServiceReport {
     /// Rule S3: the service ran well, and nothing is wrong but a stop that an operator has wanted without `--force`.
     pub fn is_stuck_for_a_wish(&self) -> bool {
         self.state == State::Stuck && self.was_well && self.on_stuck == OnStuck::Ask && self.obstacle.is_none()
+    }
+
+    /// Rule X6: has the node the service's devices for a repair, or is it about to get them?
+    pub fn is_repair(&self) -> bool {
+        self.has_writer && self.state == State::Found
+    }
+
+    /// An agent of 0.2.0 has no guards, and tells of a program that writes to a device of a service that it does not
+    /// own. That counts as a finding that is never confirmed: the owner keeps the service, and nobody mounts it.
+    #[must_use]
+    pub fn with_writer_as_finding(self) -> ServiceReport {
+        if !self.has_writer || (self.state.holds() && !self.is_stray()) {
+            return self;
+        }
+        let finding = Finding { resource: 0, exclusive: true, confirmed: false, in_order: false };
+        ServiceReport { state: State::Found, has_writer: false, obstacle: None, finding: Some(finding), ..self }
     }
 
     /// Does the node hold only a stray copy?

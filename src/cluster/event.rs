@@ -4,6 +4,7 @@ use heapless::Vec;
 
 use super::services::spec::ServiceSpec;
 use crate::base::directives::ServiceRequest;
+use crate::base::guards::Guarding;
 use crate::base::limits::{ACTIONS_MAX, DATA_DISKS_MAX, SERVICES_MAX};
 use crate::base::service::{Operation, Outcome};
 use crate::base::{
@@ -257,6 +258,8 @@ pub enum Action {
         resource: u8,
         /// The operation.
         operation: Operation,
+        /// What it does to the guards of the service's devices.
+        guarding: Guarding,
         /// Time limit of the operation.
         timeout_ms: u32,
     },

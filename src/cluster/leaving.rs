@@ -77,8 +77,6 @@ pub struct Outlook {
     pub may_go: bool,
     /// A service that ran well has failed to stop.
     pub is_stuck: bool,
-    /// A program such as fsck has a device of a service open for writing.
-    pub has_writer: bool,
     /// Why the others could not go on without it.
     pub refused: Option<RequestRefused>,
     /// What has become of the services that it has stopped in order to leave.
@@ -154,8 +152,6 @@ impl Leaving {
 
     /// Returns the next action. `is_closed`: the services and the workload have stopped.
     pub fn turn(&mut self, now_ms: u64, is_closed: bool, outlook: Outlook) -> Next {
-        // Rule V4: the others would forget that program with this node's report, and mount the device.
-        let is_closed = is_closed && !outlook.has_writer;
         match *self {
             Leaving::No | Leaving::Gone => Next::Wait,
             Leaving::Closing { manner, .. } if is_closed => self.closed(now_ms, manner, outlook),
@@ -227,7 +223,6 @@ mod tests {
         is_quorate: true,
         may_go: false,
         is_stuck: false,
-        has_writer: false,
         refused: None,
         handover: Handover::Done,
     };

@@ -42,6 +42,7 @@ pub fn assess(facts: &Facts<'_>, emit: &mut dyn FnMut(Reason)) {
         services(facts, emit);
         absent_nodes(facts, emit);
     }
+    guards(facts, emit);
     impaired_nodes(facts, emit);
     fencing(facts, emit);
     agent(facts, emit);
@@ -144,14 +145,24 @@ fn services(facts: &Facts<'_>, emit: Emit<'_>) {
         if let Some(grace_ms) = grace_while_down_ms(&service) {
             emit(Trouble::ServiceDown.after(grace_ms).of_service(service.index()).outage_if(service.is_enabled()));
         }
-        let is_mounted = matches!(service.condition(), Condition::Running | Condition::Unchecked | Condition::Silent);
-        if is_mounted {
-            let writers = service.writers().without(service.holders());
-            emit(Trouble::SecondWriter.after(BRIEF_MS).of_service(service.index()).of_nodes(writers));
-        }
         if service.is_enabled() {
             service_faults(&service, emit);
             standbys(&service, emit);
+        }
+    }
+}
+
+fn guards(facts: &Facts<'_>, emit: Emit<'_>) {
+    for (index, flaws) in facts.host.guards.iter().enumerate() {
+        if flaws.is_unguarded {
+            emit(Trouble::Unguarded.after(BRIEF_MS).of_service(index));
+        }
+        if let Some(line) = flaws.fstab {
+            let trouble = if line.fails_boot { Trouble::FstabFailsBoot } else { Trouble::FstabLine };
+            emit(trouble.after(0).of_service(index));
+        }
+        if flaws.hides_files {
+            emit(Trouble::HiddenFiles.after(0).of_service(index));
         }
     }
 }

@@ -1,5 +1,7 @@
 //! The input of the health.
 
+use crate::base::guards::Flaws;
+use crate::base::limits::SERVICES_MAX;
 use crate::base::{DiskSet, NodeSet};
 use crate::cluster::services::Overview;
 use crate::cluster::status::Status;
@@ -69,6 +71,8 @@ pub struct HostState {
     pub multipathd_is_unsafe: bool,
     /// The firewall table of the DLM is needed, and cannot be loaded.
     pub dlm_is_open: bool,
+    /// What is wrong with the guards of each service, by its position.
+    pub guards: [Flaws; SERVICES_MAX],
     /// The disks are files.
     pub is_emulated: bool,
     /// Nothing resets this machine if the agent hangs.

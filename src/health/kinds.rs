@@ -63,7 +63,7 @@ troubles! {
     LockNetwork, "lock-network", Critical, "the network for file system locks is down";
     LocksStalled, "locks-stalled", Critical, "requests for POSIX locks are not answered";
     ServiceDown, "service-down", Critical, "a service is not running";
-    SecondWriter, "second-writer", Critical, "a program writes to a device that another node has mounted";
+    Unguarded, "unguarded", Critical, "this node could write to a device that it does not own";
     ReturnedKey, "returned-key", Critical, "a fenced node may have written to a data disk";
     Unfenced, "unfenced", Critical, "a file system has grown onto a disk without fencing";
     FenceBlocked, "fence-blocked", Critical, "another cluster's reservation key would block fencing";
@@ -91,6 +91,7 @@ troubles! {
     OldCopy, "old-copy", Degraded, "a service of an earlier configuration does not stop";
     Stranded, "stranded", Degraded, "a service is stuck on a node after a disk fault";
     FileSystemErrors, "file-system-errors", Degraded, "a file system is marked as having errors";
+    FstabFailsBoot, "fstab-fails-boot", Degraded, "a line of /etc/fstab would fail the next boot";
     NoPanic, "no-panic", Degraded, "a GFS2 file system is mounted without errors=panic";
     Frozen, "frozen", Degraded, "a service is frozen";
     ForeignKey, "foreign-key", Degraded, "a data disk has another cluster's reservation key";
@@ -105,14 +106,23 @@ troubles! {
     NoWatchdog, "no-watchdog", Notice, "the agent has no watchdog";
     ForgetsKeys, "forgets-keys", Notice, "the storage forgets its reservation keys on power loss";
     OpenDlm, "open-dlm", Notice, "users of this node can connect to the DLM";
+    FstabLine, "fstab-line", Notice, "/etc/fstab has a line for a file system of a service";
+    HiddenFiles, "hidden-files", Notice, "a mount point of a service has files on the root disk";
 }
 
 const _: () = assert!(Trouble::ALL.len() <= u64::BITS as usize, "`Troubles` has a bit for each kind");
 
 impl Trouble {
     /// The kinds whose subjects are the positions of services.
-    pub(super) const OF_SERVICES: [Trouble; 5] =
-        [Trouble::ServiceDown, Trouble::ServiceFault, Trouble::NotApart, Trouble::FileSystemErrors, Trouble::Frozen];
+    pub(super) const OF_SERVICES: [Trouble; 7] = [
+        Trouble::ServiceDown,
+        Trouble::Unguarded,
+        Trouble::ServiceFault,
+        Trouble::NotApart,
+        Trouble::FileSystemErrors,
+        Trouble::FstabFailsBoot,
+        Trouble::Frozen,
+    ];
 
     /// A reason of this kind that counts after this time, and is about no particular thing.
     pub const fn after(self, grace_ms: u64) -> Reason {

@@ -14,7 +14,6 @@ mod endpoint;
 mod ext4;
 mod file_system;
 mod io_errors;
-mod known_writer;
 mod lvm;
 mod mmp;
 mod mount;
@@ -52,12 +51,6 @@ pub fn serve() -> bool {
     sys::close_all_on_exec();
     rustix::process::umask(Mode::WGRP | Mode::WOTH);
     let cx = &Context::new(&task);
-    if task.operation == Operation::Probe
-        && let Err(fault) = known_writer::require_end_of_writer(cx)
-    {
-        cx.report(task.op, Err(fault));
-        return true;
-    }
     match &task.kind {
         Kind::Lvm(group) => operate(&lvm::Group(group), cx),
         Kind::Mount { device, directory, file_system, options, remove } => {

@@ -533,7 +533,6 @@ pub fn require_no_writer(path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
     if device::is_foreign(path, cx) {
         return Ok(());
     }
-    cx.remember(|memory| memory.written = device::id_of(path));
     Err(cx.fault(Fault::Written, format_args!("{name} has {} open for writing", path.display())))
 }
 

@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::base::DiskSet;
+use crate::base::guards::Guarding;
 use crate::base::limits::{DATA_DISKS_MAX, NAME_BYTES_MAX, PATH_BYTES_MAX, RESOURCES_MAX};
 use crate::base::service::{Operation, Outcome};
 use crate::config::service::{CheckCommand, Kind};
@@ -47,8 +48,8 @@ pub struct Task {
     pub mounts_are_under_way: bool,
     /// The findings of earlier operations.
     pub memory: Memory,
-    /// The device on which this node has last found a writer. Set if the resource has such a finding (rule V4).
-    pub last_written: Option<DeviceId>,
+    /// What the operation does to the guards of the service.
+    pub guarding: Guarding,
     /// See `Resource::check`.
     pub check: Option<CheckCommand>,
     /// See `Resource::trust_stop`.
@@ -100,8 +101,6 @@ pub struct Memory {
     pub stop_interrupted: bool,
     /// The device of a mount that was started or found. Its name may vanish, or lead to another.
     pub device: Option<DeviceId>,
-    /// The device that a program had open for writing (rule V4). Its name may vanish too.
-    pub written: Option<DeviceId>,
     /// The file system's own count of its errors, when it was last read.
     pub error_count: Option<u32>,
     /// The mounted ext4 is marked as having errors.
@@ -133,7 +132,7 @@ pub struct Memory {
 pub enum DiskWork {
     /// A mount, in which the kernel may replay a journal.
     Replay,
-    /// A file system without users writes its data back. In a probe: the device writes back what a program has left.
+    /// A file system without users writes its data back.
     WriteBack,
 }
 

@@ -53,6 +53,7 @@ pub fn facts<'a>(snapshot: &Snapshot<'a>) -> Facts<'a> {
         root_disk_is_in_trouble: agent.root_disk_is_in_trouble,
         multipathd_is_unsafe: agent.gaps.multipath.is_some(),
         dlm_is_open: agent.gaps.firewall.is_some(),
+        guards: agent.gaps.guards,
         is_emulated: agent.emulated,
         lacks_watchdog: !agent.has_watchdog,
         accepts_forgetful_targets: cluster.fencing.persist == Demand::Preferred,

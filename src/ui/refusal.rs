@@ -73,7 +73,7 @@ pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
         Request::Leave | Request::LeaveNow if snapshot.agent.leaving.is_some() => {
             Some(Refusal::Core(RequestRefused::Leaving))
         }
-        Request::Leave | Request::LeaveNow if rows(snapshot).any(|row| row.writers().contains(status.node)) => {
+        Request::Leave | Request::LeaveNow if rows(snapshot).any(|row| row.report(status.node).has_writer) => {
             Some(Refusal::Written)
         }
         Request::Leave => core(status.node).map(|why| stays(why, snapshot)),
@@ -278,7 +278,7 @@ pub enum Refusal {
     NoNode,
     /// No hook of this agent would page anybody.
     NoHook,
-    /// A program on this node writes to a device of a service.
+    /// This node has a service for a repair.
     Written,
     /// The configuration has no such data disk.
     NoDisk,
@@ -330,8 +330,8 @@ impl Display for Refusal {
                 see `qdisk`.",
             ),
             Refusal::Written => f.write_str(
-                "a program on this node, such as fsck, writes to a device of a service. Wait until that program has \
-                 ended; `events` names it.",
+                "this node has the devices of a service for a repair. End the repair with `service stop` or \
+                 `service start`.",
             ),
             Refusal::Alone => f.write_str(
                 "no other node is a member, so the cluster stops when this node leaves. `leave now` leaves anyway.",

@@ -232,10 +232,22 @@ pub const fn remedy(trouble: Trouble) -> Remedy {
              restart window.",
             "alerts.md",
         ),
-        Trouble::SecondWriter => (
-            "End that program at once. `quorate events` on its node names it.",
-            "The service has the file system mounted on another node, so any write of that program damages it. Check \
-             the file system afterwards.",
+        Trouble::Unguarded => (
+            "`quorate events` on this node names what has the device open. End that.",
+            "A node blocks all writes to the devices of the services that it does not own. That has failed, so a \
+             mount or an fsck on this node could damage the owner's file system.",
+            "alerts.md",
+        ),
+        Trouble::FstabFailsBoot | Trouble::FstabLine => (
+            "Remove the line from /etc/fstab.",
+            "Only the cluster can mount the file systems of a service. A boot that waits for such a mount ends in \
+             emergency mode.",
+            "alerts.md",
+        ),
+        Trouble::HiddenFiles => (
+            "Move the files away, or into the service's file system.",
+            "A program has written into the mount point while nothing was mounted on it. The service cannot see \
+             these files.",
             "alerts.md",
         ),
         Trouble::StrayCopy => (

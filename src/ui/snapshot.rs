@@ -5,7 +5,8 @@ use core::fmt::{self, Display, Formatter};
 use super::date::WallClock;
 use super::request::{NodeName, Request, ServiceName, Word};
 use crate::base::directives::ServiceRequest;
-use crate::base::limits::{OUTPUT_LINE_BYTES_MAX, PATH_BYTES_MAX, RESOURCE_LINE_BYTES_MAX};
+use crate::base::guards::Flaws;
+use crate::base::limits::{OUTPUT_LINE_BYTES_MAX, PATH_BYTES_MAX, RESOURCE_LINE_BYTES_MAX, SERVICES_MAX};
 use crate::base::lockspace::{LockspaceError, LockspaceName};
 use crate::base::trace::Ring;
 use crate::base::{ConfigStamp, Durations, NodeFailure, NodeId, NodeSet, ServiceId, Text, Version};
@@ -117,6 +118,8 @@ pub struct Gaps {
     pub firewall: Option<Gap>,
     /// The files of multipathd would let it undo a fence.
     pub multipath: Option<Gap>,
+    /// What is wrong with the guards of each service, by its position.
+    pub guards: [Flaws; SERVICES_MAX],
 }
 
 /// The agent's knowledge of a data disk.

@@ -81,6 +81,7 @@ impl Checker {
         Gaps {
             firewall: if needs_table { self.keep_table(nodes).err() } else { None },
             multipath: if uses.multipath { multipath::check_setup(&self.root).err().map(Gap::written) } else { None },
+            ..Gaps::default()
         }
     }
 

@@ -14,14 +14,13 @@ use rustix::process::Pid;
 use super::operator::event_log::EventLog;
 use super::workload::gate;
 use crate::base::limits::SERVICES_MAX;
-use crate::base::service::{Fault, Outcome};
 use crate::base::{DiskSet, NodeId, ServiceId};
 use crate::cluster::event::{Action, Event};
 use crate::cluster::services::Supervised;
 use crate::config::service::{Kind, Required, Service};
 use crate::config::{Cluster, defaults};
 use crate::resource::required;
-use crate::resource::task::{DeviceId, Memory, Task};
+use crate::resource::task::Task;
 use crate::resource::unit::{self, Unit};
 use deadline::Deadline;
 use runner::{Job, Runner};
@@ -39,8 +38,6 @@ pub struct Resources {
     reload_due: bool,
     /// quorate-services.service has started, so that a unit which is ordered before it can no longer delay it.
     has_booted: bool,
-    /// The device on which a writer was found last. A resource that inherits the finding has no memory of it.
-    last_written: Option<DeviceId>,
     /// See `Task::mounts_are_under_way`.
     pub mounts_are_under_way: bool,
 }
@@ -56,7 +53,6 @@ impl Resources {
             services,
             reload_due: false,
             has_booted: false,
-            last_written: None,
             mounts_are_under_way: false,
         });
         cluster.services.iter().for_each(|service| resources.define(service));
@@ -87,7 +83,7 @@ impl Resources {
             }
             if let Some(runner) = self.runners.iter_mut().find(|runner| runner.service == id) {
                 (runner.is_starting, runner.is_forgotten) = (supervised.is_starting, supervised.is_forgotten);
-                runner.written = supervised.written;
+                runner.is_released = supervised.is_released;
             }
         }
         self.reload_systemd();
@@ -161,14 +157,14 @@ impl Resources {
 
     /// Takes the action if it is an operation on a resource. `turn` begins it.
     pub fn submit(&mut self, asked_ms: u64, action: &Action) {
-        if let Action::Resource { op, service, resource, operation, timeout_ms } = *action
+        if let Action::Resource { op, service, resource, operation, guarding, timeout_ms } = *action
             && let Some(index) = self.index(service)
         {
             let (resources, resource) = (&self.services[index].0.resources, resource.into());
             let monitors_link = resources.iter().nth(resource).and_then(|it| it.monitor_link).unwrap_or(true);
             let deadline = Deadline::new(asked_ms, timeout_ms);
             self.runners[index].reserve_ports(resources);
-            self.runners[index].submit(Job { op, resource, operation, monitors_link, deadline });
+            self.runners[index].submit(Job { op, resource, operation, guarding, monitors_link, deadline });
         }
     }
 
@@ -177,9 +173,6 @@ impl Resources {
         self.runners.iter_mut().find_map(|runner| {
             let service = runner.service;
             let (op, outcome) = runner.collect(now_ms, &mut |line| event_log.note_output(now_ms, service, line))?;
-            if outcome == Outcome::Failed(Fault::Written) {
-                self.last_written = runner.memories.iter().find_map(|memory| memory.written).or(self.last_written);
-            }
             Some(Event::ResourceDone { op, outcome })
         })
     }
@@ -201,9 +194,6 @@ impl Resources {
             // A service that is stopped by an earlier definition may have positions of an earlier file.
             let listed = cluster.services.iter().find(|now| now.name == service.name).and_then(|now| now.disks);
             let is_listed = |at: usize| listed.is_none_or(|listed| listed.contains(at));
-            let memory = runner.memories[job.resource];
-            let has_writer = runner.written.contains(job.resource);
-            let (written, last_written) = if has_writer { (memory.written, self.last_written) } else { (None, None) };
             Task {
                 op: job.op,
                 operation: job.operation,
@@ -215,8 +205,8 @@ impl Resources {
                 earlier_mount_points: earlier().filter_map(|kind| kind.mount_point()?.try_into().ok()).collect(),
                 requires_a_mount: earlier().any(|kind| matches!(kind, Kind::Requires(Required::Mount { .. }))),
                 mounts_are_under_way: self.mounts_are_under_way,
-                memory: Memory { written, ..memory },
-                last_written,
+                memory: runner.memories[job.resource],
+                guarding: job.guarding,
                 check: resource.check.clone(),
                 trust_stop: resource.trust_stop,
                 exclusive: resource.exclusive.unwrap_or_else(|| defaults::exclusive(&resource.kind)),

@@ -10,9 +10,10 @@ use rustix::process::Pid;
 use super::child::{Child, Killed};
 use super::deadline::Deadline;
 use super::write_test::WriteTest;
+use crate::base::guards::Guarding;
 use crate::base::limits::RESOURCES_MAX;
 use crate::base::service::{Fault, Operation, Outcome};
-use crate::base::{CRC32C, ResourceSet, ServiceId};
+use crate::base::{CRC32C, ServiceId};
 use crate::cluster::event::Op;
 use crate::config::service::{Kind, Resources};
 use crate::drv::os::program;
@@ -30,6 +31,7 @@ pub struct Job {
     pub op: Op,
     pub resource: usize,
     pub operation: Operation,
+    pub guarding: Guarding,
     /// See `Resource::monitor_link`.
     pub monitors_link: bool,
     pub deadline: Deadline,
@@ -42,7 +44,7 @@ pub struct Runner {
     /// See `Supervised`.
     pub is_starting: bool,
     pub is_forgotten: bool,
-    pub written: ResourceSet,
+    pub is_released: bool,
     /// By resource: the socket that keeps a port from other users.
     ports: [Option<OwnedFd>; RESOURCES_MAX],
     /// By resource: the findings of its operations.
@@ -174,10 +176,6 @@ impl Runner {
             Ok(Some(Outcome::Failed(Fault::NoLink))) if !job.monitors_link => Outcome::Done,
             Ok(Some(outcome)) => outcome,
             Ok(None) if now_ms < job.deadline.at_ms() => return None,
-            // Rule V4: the writes of a program that has ended are still on their way.
-            Ok(None) if job.operation == Operation::Probe && memory.disk_work.is_some() => {
-                Outcome::Failed(Fault::Written)
-            }
             Ok(None) => Outcome::Failed(Fault::TimedOut),
             Err(errno) => Outcome::Failed(Fault::Errno(errno.raw_os_error() as u8)),
         };
@@ -185,9 +183,6 @@ impl Runner {
         let text: &[u8] = match (self.begun, child) {
             (None, _) => b"an earlier operation was killed, but still hangs in the kernel",
             (_, None) => b"cannot start a process for the operation",
-            _ if reported == Ok(None) && outcome == Outcome::Failed(Fault::Written) => {
-                b"the writes of a program that has ended are still on their way to the disk"
-            }
             _ if reported.is_err() => b"the process for the operation has ended without a result",
             (_, Some(child)) => child.text(&mut buffer),
         };
@@ -266,21 +261,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_probe_that_times_out_in_a_write_back_has_found_a_writer() {
-        use crate::resource::task::DiskWork::WriteBack;
-        for (operation, disk_work, fault) in [
-            (Operation::Probe, Some(WriteBack), Fault::Written),
-            (Operation::Probe, None, Fault::TimedOut),
-            (Operation::Stop, Some(WriteBack), Fault::TimedOut),
-        ] {
-            let mut runner = Runner::default();
-            runner.submit(Job { op: 1, resource: 0, operation, monitors_link: true, deadline: Deadline::new(0, 100) });
-            runner.memories[0].disk_work = disk_work;
-            assert_eq!(runner.collect(100, &mut |_| {}), Some((1, Outcome::Failed(fault))));
-        }
-    }
-
-    #[test]
     fn a_lack_of_processes_is_no_result_before_the_deadline() {
         for (operation, errno, failed_ms) in [
             (Operation::Check, Errno::AGAIN, 900),
@@ -288,7 +268,14 @@ mod tests {
             (Operation::Check, Errno::NOENT, 0),
             (Operation::Probe, Errno::AGAIN, 0),
         ] {
-            let job = Job { op: 1, resource: 0, operation, monitors_link: true, deadline: Deadline::new(0, 1_000) };
+            let job = Job {
+                op: 1,
+                resource: 0,
+                operation,
+                guarding: Guarding::Keep,
+                monitors_link: true,
+                deadline: Deadline::new(0, 1_000),
+            };
             let (mut runner, mut now_ms, mut attempts) = (Runner::default(), 0, 0);
             runner.submit(job);
             let outcome = loop {

@@ -121,7 +121,6 @@ impl Node {
             is_quorate: quorum::is_quorate(&self.cx, &self.state),
             may_go: matches!(self.cx.ended, Some(End::Left(_))) || self.all_leave(),
             is_stuck: self.services.held().any(|report| report.state == State::Stuck && report.was_well),
-            has_writer: self.services.has_writer(),
             refused: self.may_leave().err(),
             handover: self.services.handover(),
         }

@@ -1,6 +1,7 @@
 //! The interface between the services and the rest of the core.
 
 use super::spec::ServiceSpec;
+use crate::base::guards::Guarding;
 use crate::base::limits::DATA_DISKS_MAX;
 use crate::base::service::Operation;
 use crate::base::{DiskSet, NodeId, NodeSet, ServiceId, View};
@@ -62,7 +63,14 @@ impl Context<'_> {
 /// Receives the effects of a step.
 pub trait Effects {
     /// Begins an operation on a resource (`Action::Resource`), and returns its number.
-    fn begin(&mut self, service: ServiceId, resource: u8, operation: Operation, timeout_ms: u32) -> Op;
+    fn begin(
+        &mut self,
+        service: ServiceId,
+        resource: u8,
+        operation: Operation,
+        guarding: Guarding,
+        timeout_ms: u32,
+    ) -> Op;
 
     /// Adds an entry to the event log.
     fn log(&mut self, event: ServiceEvent);

@@ -132,11 +132,6 @@ impl Services {
         self.supervisor.instances.iter().filter(|it| it.state().holds()).map(Instance::own_report)
     }
 
-    /// True if a program on this node has a device of a service open for writing (rule V4).
-    pub fn has_writer(&self) -> bool {
-        self.supervisor.instances.iter().any(|instance| instance.has_writer())
-    }
-
     /// What has become of the services that this node has given up for a drain or a leave.
     pub fn handover(&self) -> Handover {
         let displaced = || self.supervisor.instances.iter().filter_map(|it| Some((it.spec.id, it.displaced?)));
@@ -205,6 +200,8 @@ impl Services {
         effects: &mut dyn Effects,
     ) {
         let Some(view) = self.view.as_ref().filter(|view| view.id == report.view) else { return };
+        let report =
+            &ServicesReport { services: report.services.map(ServiceReport::with_writer_as_finding), ..*report };
         let stored = &mut self.reports[from.index()];
         if stored.as_ref().is_some_and(|old| old.view == report.view && old.version >= report.version) {
             return;

@@ -2,6 +2,7 @@
 
 use super::{Context, Effects, Overview, ServiceRefused, Services};
 use crate::base::directives::{ServiceRequest, Verb};
+use crate::base::guards::Guarding;
 use crate::base::service::Operation;
 use crate::base::{Directives, NodeId, NodeSet, ServiceId, View};
 use crate::cluster::cx::Cx;
@@ -21,9 +22,16 @@ const LEASE_INTERVALS: u64 = 2;
 const TAKEOVER_INTERVALS: u64 = LEASE_INTERVALS + 1;
 
 impl Effects for Step<'_> {
-    fn begin(&mut self, service: ServiceId, resource: u8, operation: Operation, timeout_ms: u32) -> Op {
+    fn begin(
+        &mut self,
+        service: ServiceId,
+        resource: u8,
+        operation: Operation,
+        guarding: Guarding,
+        timeout_ms: u32,
+    ) -> Op {
         let op = self.next_op();
-        self.push(Action::Resource { op, service, resource, operation, timeout_ms });
+        self.push(Action::Resource { op, service, resource, operation, guarding, timeout_ms });
         op
     }
 
@@ -185,7 +193,9 @@ pub fn may_request(
     let overview = overview(cx, services).ok_or(ServiceRefused::NoQuorum)?;
     let unheard = overview.view.members.without(state.peers.reachable());
     match (impediment(cx, state), request.verb) {
-        (Some(_), Verb::Stop) => overview.index(request.service).map(|_| request).ok_or(ServiceRefused::Unknown),
+        (Some(_), Verb::Stop) if !request.is_repair() => {
+            overview.index(request.service).map(|_| request).ok_or(ServiceRefused::Unknown)
+        }
         (Some(why), verb) if verb != Verb::Forget => Err(why),
         (None, _) if !unheard.is_empty() => Err(ServiceRefused::Unheard(unheard)),
         _ if services.pending().is_some() => Err(ServiceRefused::Pending),

@@ -53,8 +53,12 @@ pub enum ServiceRefused {
     Impeded(Impediment),
     /// An earlier request on this node has not been carried out yet.
     Pending,
-    /// A program on some node writes to a device of the running service (rule V4).
-    Written,
+    /// A repair needs a service that an operator has stopped.
+    NotStopped,
+    /// A repair needs a service with a volume group or a file system.
+    NoDevices,
+    /// The named node still holds the service, or has it for a repair.
+    Held(NodeId),
     /// The service is frozen.
     Frozen,
     /// The service was active on several nodes, and only a start may end its stop.
@@ -74,13 +78,15 @@ pub enum ServiceRefused {
 pub enum StuckNotReset {
     /// An operator, a new configuration or a shutdown has caused the stop.
     PlannedStop,
+    /// A program such as fsck is at work on a device of the service.
+    Repair,
     /// A reset was ordered for this service before.
     ResetUsed,
     /// The service has never run under this definition, so it would probably fail on the next node too.
     Untried,
     /// Another node holds the service too, so the reset would not bring it back.
     HeldElsewhere,
-    /// The node holds this service, which is frozen, or works and could run nowhere else.
+    /// The node holds this service, which is frozen, is being repaired, or works and could run nowhere else.
     Holds(ServiceId),
 }
 
@@ -91,7 +97,7 @@ pub enum TaintedNotReset {
     NoHeir,
     /// A node was reset for this service before, and it has not run well since.
     ResetUsed,
-    /// The node holds this service, which is frozen, or works and could run nowhere else.
+    /// The node holds this service, which is frozen, is being repaired, or works and could run nowhere else.
     Holds(ServiceId),
 }
 
@@ -140,13 +146,6 @@ impl Overview<'_> {
         strays.iter().filter(|node| has_failed(self.report(service, *node))).collect()
     }
 
-    /// Rule V4: the members on which a program writes to a device of the service, as during a repair.
-    pub fn writers(&self, service: usize) -> NodeSet {
-        // A node that probes again may find that the program has ended. It counts as unsure meanwhile.
-        let writes = |report: ServiceReport| report.has_writer && report.state != State::Unknown;
-        self.view.members.iter().filter(|node| writes(self.report(service, *node))).collect()
-    }
-
     /// Rule S3: has it run under its present definition? Members tell each other, so that this outlives the owner.
     pub(super) fn has_run(&self, service: usize) -> bool {
         self.view.members.iter().any(|node| self.report(service, node).record != Record::Untried)
@@ -186,7 +185,9 @@ impl Overview<'_> {
     pub fn spared(&self, service: usize, node: NodeId) -> Option<StuckNotReset> {
         let has = |service, flags| self.directive(service).flags.intersects(flags);
         let report = self.report(service, node);
-        if report.on_stuck == OnStuck::Ask || (report.was_well && report.obstacle.is_none()) {
+        if report.has_writer {
+            Some(StuckNotReset::Repair)
+        } else if report.on_stuck == OnStuck::Ask || (report.was_well && report.obstacle.is_none()) {
             Some(StuckNotReset::PlannedStop)
         } else if has(service, Flags::RESET_USED) {
             Some(StuckNotReset::ResetUsed)
@@ -203,17 +204,18 @@ impl Overview<'_> {
     fn has_heir(&self, service: usize, node: NodeId, candidates: NodeSet) -> bool {
         let others = |nodes: NodeSet| nodes.without(NodeSet::of(node));
         self.best_among(service, may_start(others(candidates), others(self.tainted(service)))).is_some()
-            && others(self.stuck_strays(service).union(self.writers(service))).is_empty()
+            && others(self.stuck_strays(service)).is_empty()
     }
 
     /// Another service that would stay down if this node were reset.
     fn lost_by_reset(&self, service: usize, node: NodeId) -> Option<ServiceId> {
         let would_be_lost = |other: &usize| {
-            let ServiceReport { state, give_ups, .. } = self.report(*other, node);
+            let ServiceReport { state, give_ups, has_writer, .. } = self.report(*other, node);
             let is_restarting = matches!(state, State::Starting | State::Stopping) && give_ups == 0;
             let works = (state == State::Running || is_restarting) && !self.is_stranded(*other, node);
             let untroubled = self.view.members.iter().filter(|heir| self.report(*other, *heir).give_ups == 0).collect();
-            self.directive(*other).flags.contains(Flags::FROZEN) || (works && !self.has_heir(*other, node, untroubled))
+            let is_worked_on = has_writer || self.directive(*other).flags.contains(Flags::FROZEN);
+            is_worked_on || (works && !self.has_heir(*other, node, untroubled))
         };
         self.others_on(service, node).find(would_be_lost).map(|other| self.specs[other].id)
     }
@@ -284,7 +286,10 @@ impl Overview<'_> {
 
     /// The first service on this node from which the service must stay apart.
     pub(super) fn rival(&self, service: usize, node: NodeId) -> Option<usize> {
-        self.others_on(service, node).find(|other| self.are_rivals(service, *other))
+        // A repair runs nothing that could disturb another service.
+        let is_repair = |report: ServiceReport| report.has_writer && report.finding.is_some();
+        self.others_on(service, node)
+            .find(|other| self.are_rivals(service, *other) && !is_repair(self.report(*other, node)))
     }
 
     fn are_rivals(&self, one: usize, other: usize) -> bool {
@@ -304,9 +309,6 @@ impl Overview<'_> {
     /// one that clients reach, the one that ran it until a change of the configuration, the one with the fewest
     /// failures, one without a service that it avoids, the earliest in `nodes`, the one with the fewest services.
     pub fn best(&self, service: usize) -> Option<NodeId> {
-        if !self.writers(service).is_empty() {
-            return None;
-        }
         self.best_among(service, self.view.members)
     }
 
@@ -381,6 +383,28 @@ impl Overview<'_> {
         }
     }
 
+    /// Rule X6: a repair takes nothing from a client or from another repair.
+    fn check_repair(&self, service: usize, node: NodeId) -> Result<(), ServiceRefused> {
+        if self.specs[service].with_devices().is_empty() {
+            return Err(ServiceRefused::NoDevices);
+        }
+        if !self.directive(service).flags.contains(Flags::STOPPED) {
+            return Err(ServiceRefused::NotStopped);
+        }
+        let is_own_repair = |holder: &NodeId| *holder == node && self.report(service, node).is_repair();
+        if let Some(holder) = self.holders(service).iter().find(|holder| !is_own_repair(holder)) {
+            return Err(ServiceRefused::Held(holder));
+        }
+        if let Some(tainted) = self.tainted(service).without(NodeSet::of(node)).first() {
+            return Err(ServiceRefused::Tainted(tainted));
+        }
+        match self.report(service, node).obstacle {
+            // It may be the device that makes a start or a probe fail.
+            None | Some(Obstacle::Failed(_) | Obstacle::StoppedHere | Obstacle::Probing) => Ok(()),
+            Some(obstacle) => Err(ServiceRefused::Cannot(node, obstacle)),
+        }
+    }
+
     /// Checks an operator's request, and chooses the node for a move that names none.
     ///
     /// # Errors
@@ -404,13 +428,9 @@ impl Overview<'_> {
         if let Some(node) = self.tainted(service).iter().find(|node| moves && request.node != Some(*node)) {
             return Err(ServiceRefused::Tainted(node));
         }
-        // Rule V4: the service could not start again.
-        let is_running = self.owners(service).iter().any(|node| self.report(service, node).state == State::Running);
-        if is_running && request.interrupts() && !self.writers(service).is_empty() {
-            return Err(ServiceRefused::Written);
-        }
         match (request.verb, request.node) {
             (Verb::Restart, _) => self.check_restart(service)?,
+            (Verb::Stop, Some(node)) => self.check_repair(service, node)?,
             (Verb::Move, None) => request.node = Some(self.best(service).ok_or(ServiceRefused::NowhereElse)?),
             (Verb::Start | Verb::Move, Some(node)) => match self.obstacle(service, node) {
                 // The request makes the node forget these, and probe again.

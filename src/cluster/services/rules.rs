@@ -26,7 +26,7 @@ pub(super) enum Blocked {
     Rival,
     /// This other node has an order to run the service.
     OrderStands(NodeId),
-    /// These nodes hold resources of the service, or write to one.
+    /// These nodes hold resources of the service.
     Held(NodeSet),
     /// These nodes cannot say yet whether they hold any.
     Unsure(NodeSet),
@@ -79,17 +79,6 @@ fn may_stay(overview: &Overview<'_>, service: usize, node: NodeId) -> Result<(),
     if overview.report(service, node).finding.is_some() {
         return may_adopt(overview, service, node);
     }
-    // V4: a node that keeps the first resources, and tries the mount again.
-    let writers = overview.writers(service).without(NodeSet::of(node));
-    if !writers.is_empty() && !keeps_its_mounts(overview, service, node) {
-        return Err(Blocked::Held(writers));
-    }
-    // V4: a request makes the writer's node probe again, which does not end the writer.
-    let has_had_writer = |other: &NodeId| *other != node && overview.report(service, *other).has_writer;
-    let probing: NodeSet = overview.unsure(service).iter().filter(has_had_writer).collect();
-    if !probing.is_empty() && !keeps_its_mounts(overview, service, node) {
-        return Err(Blocked::Unsure(probing));
-    }
     // V4. By S2, a finding that is not confirmed yet lets the owner restart a daemon, but mount nothing.
     let others = overview.owners(service).without(NodeSet::of(node));
     if others.is_empty() || (!is_in_conflict(overview, service) && keeps_its_mounts(overview, service, node)) {
@@ -112,6 +101,12 @@ pub(super) fn may_adopt(overview: &Overview<'_>, service: usize, node: NodeId) -
     Ok(())
 }
 
+/// X6: may this node, which reports its repair under the present view, release the devices? A node that has reported
+/// under that view starts nothing before a later one, whose planner sees the repair.
+pub(super) fn may_repair(overview: &Overview<'_>, service: usize, node: NodeId) -> bool {
+    overview.behind().is_empty() && is_free_for(overview, service, node).is_ok()
+}
+
 /// V1, V4 and V7: no other node has a resource of the service, or a write on its way.
 fn is_free_for(overview: &Overview<'_>, service: usize, node: NodeId) -> Result<(), Blocked> {
     let unsure = overview.unsure(service);
@@ -122,7 +117,7 @@ fn is_free_for(overview: &Overview<'_>, service: usize, node: NodeId) -> Result<
     if may_start(NodeSet::of(node), tainted).is_empty() {
         return Err(Blocked::Tainted(tainted));
     }
-    let holders = overview.holders(service).union(overview.writers(service)).without(NodeSet::of(node));
+    let holders = overview.holders(service).without(NodeSet::of(node));
     if !holders.is_empty() {
         return Err(Blocked::Held(holders));
     }

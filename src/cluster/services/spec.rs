@@ -111,6 +111,11 @@ impl ServiceSpec {
         self.those(|_| true)
     }
 
+    /// The resources that may have a guarded device (rule X1).
+    pub(super) fn with_devices(&self) -> ResourceSet {
+        self.those(|resource| resource.exclusive)
+    }
+
     pub(super) fn requirements(&self) -> ResourceSet {
         self.those(|resource| resource.role == Role::Requirement)
     }

@@ -5,6 +5,7 @@ use heapless::Vec;
 use super::context::{Context, Effects};
 use super::instance::{Duty, FORGOTTEN_START, Instance};
 use super::overview::Overview;
+use super::rules;
 use super::spec::ServiceSpec;
 use crate::base::directives::Flags;
 use crate::base::limits::SERVICES_MAX;
@@ -24,8 +25,6 @@ pub(super) struct Supervisor {
     pub outdated_fault_ms: Option<u64>,
     /// How long that taint lasts.
     outdated_taint_ms: u64,
-    /// A program was writing to a device of such a service. This lasts until all services have their new definitions.
-    outdated_had_writer: bool,
     /// Since when this node has held services without a lease.
     unleased_since_ms: Option<u64>,
 }
@@ -67,6 +66,9 @@ impl Supervisor {
             let has_successor = |give_ups| {
                 cx.hears_all && service.is_some_and(|it| overview.has_node_with_fewer_failures(it, cx.me, give_ups))
             };
+            let stays_stopped = cx.view.directives.of(instance.spec.id).flags.contains(Flags::STOPPED);
+            let may_repair = || cx.may_start() && service.is_some_and(|it| rules::may_repair(overview, it, cx.me));
+            instance.poll_repair(stays_stopped && duty != Duty::Stop, may_repair, cx, effects);
             instance.poll(duty, obstacle(instance, system, cx), &has_successor, cx, effects);
             let is_unwanted = service.is_none_or(|service| overview.is_unwanted_on(service, cx.me));
             if is_unwanted || system == System::ShuttingDown || instance.stopped_here {
@@ -101,7 +103,6 @@ impl Supervisor {
             return;
         }
         let has_ended = |instance: &Instance| is_outdated(instance, cx) && !instance.state().holds();
-        self.outdated_had_writer |= self.instances.iter().any(|instance| has_ended(instance) && instance.has_writer());
         let ended = || self.instances.iter().filter(|instance| has_ended(instance) && instance.is_tainted());
         let fault_ms = ended().map(Instance::fault_ms).fold(self.outdated_fault_ms, Option::max);
         let before_ms = self.outdated_fault_ms.map_or(0, |_| self.outdated_taint_ms);
@@ -125,13 +126,9 @@ impl Supervisor {
                 None => _ = self.instances.push(Instance::new(spec)),
             }
         }
-        if self.outdated_had_writer {
-            self.instances.iter_mut().for_each(Instance::inherit_writer);
-        }
         self.release_gains(cx);
         if self.outdated(cx).next().is_none() {
             self.config_version = cx.view.config.version;
-            self.outdated_had_writer = false;
         }
     }
 

@@ -33,6 +33,7 @@ pub fn of_service(request: ServiceRequest, service: &ServiceStatus<'_>) -> Progr
         Verb::Freeze => done_if(service.nodes_with(|report| report.busy).is_empty()),
         Verb::Thaw => done_if(of_start(service, None) != Waiting),
         Verb::Stop if !service.has(Flags::STOPPED) || stays_stuck(service) => Failed,
+        Verb::Stop if let Some(node) = request.node => of_repair(service, node),
         Verb::Stop => done_if(service.nodes_with(|report| report.state != State::Stopped).is_empty()),
         _ if service.has(Flags::PINNED) && of_start(service, None) == Waiting => Waiting,
         _ if request.node.zip(service.directive().moved_to).is_some_and(|(asked, now)| asked != now) => Failed,
@@ -47,6 +48,20 @@ pub fn of_service(request: ServiceRequest, service: &ServiceStatus<'_>) -> Progr
         }
         _ => of_start(service, request.node),
     }
+}
+
+/// The progress towards a repair on this node.
+fn of_repair(service: &ServiceStatus<'_>, node: NodeId) -> Progress {
+    let report = service.report(node);
+    if report.state == State::Stopping {
+        return Waiting;
+    }
+    // What another node has found by now ends with a stop, which this request does not repeat.
+    let is_barred = !service.nodes_in(State::Found).is_subset(NodeSet::of(node));
+    if !report.is_repair() || is_barred || !service.tainted().is_subset(NodeSet::of(node)) {
+        return Failed;
+    }
+    if report.awaits_check { Waiting } else { Done }
 }
 
 /// Is it stuck, and will neither a reset nor rule S3 end that?
@@ -76,9 +91,6 @@ pub fn of_start(service: &ServiceStatus<'_>, target: Option<NodeId>) -> Progress
     }
     if service.condition() == Condition::Running && service.owner().as_ref().is_some_and(is_target) {
         return Done;
-    }
-    if !service.writers().is_empty() {
-        return Failed;
     }
     if is_in_second_round(service) && !service.nodes_with(|report| report.give_ups == 0).iter().any(may_run) {
         return Failed;

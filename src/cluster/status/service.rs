@@ -24,6 +24,8 @@ pub enum Condition {
     Stuck,
     /// The service is active on a node on which the cluster has not started it.
     Found,
+    /// It is stopped, and its owner has the devices for a repair.
+    Repair,
     /// The service is or was active on several nodes.
     Conflict,
     /// An operator has stopped it.
@@ -48,6 +50,7 @@ impl Condition {
             Condition::Stopping => "stopping",
             Condition::Stuck => "stuck",
             Condition::Found => "found",
+            Condition::Repair => "repair",
             Condition::Conflict => "conflict",
             Condition::Stopped => "stopped",
             Condition::Waiting => "waiting",
@@ -196,11 +199,6 @@ impl<'a> ServiceStatus<'a> {
         self.current().map_or(NodeSet::EMPTY, |overview| overview.stuck_strays(self.index))
     }
 
-    /// The members on which a program writes to one of its devices, and so keeps every other node from starting it.
-    pub fn writers(&self) -> NodeSet {
-        self.current().map_or(NodeSet::EMPTY, |overview| overview.writers(self.index))
-    }
-
     /// Its owner, if it has failed there recently. That node tries again, but may yet give the service up.
     pub fn failing_owner(&self) -> NodeSet {
         self.holders().intersection(self.failed_on())
@@ -279,6 +277,7 @@ impl<'a> ServiceStatus<'a> {
             Some(State::Running) => self.condition_after_start(),
             Some(State::Starting) if self.owner().is_some_and(|it| self.report(it).is_partly_up()) => Condition::Failed,
             Some(State::Starting) => Condition::Starting,
+            Some(State::Found) if self.owner().is_some_and(|it| self.report(it).is_repair()) => Condition::Repair,
             Some(State::Found) => Condition::Found,
             Some(_) => Condition::Stopping,
             None if self.has_an_unheard_node() => Condition::Unknown,

@@ -90,6 +90,7 @@ fn end_of_pause(snapshot: &Snapshot<'_>, f: &mut Formatter<'_>) -> fmt::Result {
 fn service_clause(row: &Row<'_>, reason: Reason, f: &mut Formatter<'_>) -> fmt::Result {
     let name = row.name();
     let nodes = some_nodes(row.snapshot, reason.nodes());
+    let fstab = row.snapshot.agent.gaps.guards[row.index()].fstab.map(|line| line.number);
     match reason.trouble {
         Trouble::ServiceDown if row.condition() == Condition::Running => write!(f, "service {name} does not work"),
         Trouble::ServiceDown => {
@@ -107,7 +108,14 @@ fn service_clause(row: &Row<'_>, reason: Reason, f: &mut Formatter<'_>) -> fmt::
             write!(f, "service {name} may fail to start on {nodes}")
         }
         Trouble::Standby => write!(f, "service {name} cannot fail over to {nodes}"),
-        Trouble::SecondWriter => write!(f, "a program on {nodes} has the device of service {name} open for writing"),
+        Trouble::Unguarded => write!(f, "this node could write to a device of service {name}"),
+        Trouble::HiddenFiles => write!(f, "a mount point of service {name} has files on this node's root disk"),
+        Trouble::FstabFailsBoot if let Some(line) = fstab => {
+            write!(f, "line {line} of /etc/fstab would fail the next boot: its file system belongs to service {name}")
+        }
+        Trouble::FstabLine if let Some(line) = fstab => {
+            write!(f, "line {line} of /etc/fstab is for a file system of service {name}")
+        }
         Trouble::StrayCopy => write!(f, "service {name} has a stray copy on {nodes}"),
         Trouble::Stranded => {
             write!(
@@ -159,7 +167,18 @@ pub fn advise(snapshot: &Snapshot<'_>, reason: Reason, emit: Emit<'_>) -> fmt::R
              which lets systemd start the agent, and reboot this node"
         )),
         Trouble::OldCopy => notes::outdated(snapshot, true, &mut |note| emit(format_args!("service {note}"))),
-        Trouble::SecondWriter | Trouble::StrayCopy | Trouble::Stranded => {
+        Trouble::Unguarded => emit(format_args!(
+            "{}. `events` says what keeps the guard from the device",
+            fmt::from_fn(|f| clause(snapshot, reason, f))
+        )),
+        Trouble::FstabFailsBoot | Trouble::FstabLine => {
+            emit(format_args!("{}. Remove the line", fmt::from_fn(|f| clause(snapshot, reason, f))))
+        }
+        Trouble::HiddenFiles => emit(format_args!(
+            "{}, where the service cannot see them. docs/guide/alerts.md says how to get them out",
+            fmt::from_fn(|f| clause(snapshot, reason, f))
+        )),
+        Trouble::StrayCopy | Trouble::Stranded => {
             emit(format_args!("{}. See `service list`", fmt::from_fn(|f| clause(snapshot, reason, f))))
         }
         Trouble::Mismatch => {

@@ -59,7 +59,6 @@ pub fn each(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
         _ => held(row, emit)?,
     }
     row.tainted().iter().try_for_each(|node| tainted(row, node, emit))?;
-    writers(row, emit)?;
     earlier_failure(row, emit)?;
     warnings(row, emit)?;
     error_mark(row, emit)?;
@@ -120,18 +119,6 @@ fn error_mark(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
         "{} works, but is marked as having errors. Look at its disk first. When the service can be stopped, check the \
          file system with `fsck -n`; see \"Check a service's file system\" in guide/troubleshooting.md.",
         resource_name(row.snapshot, row.service.id(), resource)
-    ))
-}
-
-/// Rule V4: a repair, or any other program that writes to a device of the service.
-fn writers(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
-    if row.writers().is_empty() {
-        return Ok(());
-    }
-    emit(format_args!(
-        "a program on {} has its device open for writing; `events` there names that program. No node mounts the device \
-         until the program has ended.",
-        some_nodes(row.snapshot, row.writers())
     ))
 }
 
@@ -345,6 +332,7 @@ fn fate(row: &Row<'_>, node: NodeId) -> Fate {
         Some(NotReset::NoHeir) => Fate::Asks("no other node could take over"),
         Some(NotReset::Spared(why)) => Fate::Asks(match why {
             StuckNotReset::PlannedStop => "this stop is not a failover",
+            StuckNotReset::Repair => "a repair is under way",
             StuckNotReset::ResetUsed => "a node was already reset for this service",
             StuckNotReset::Untried => "the service has never run as it is configured",
             StuckNotReset::HeldElsewhere => "another node holds the service too",

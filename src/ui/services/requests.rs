@@ -74,11 +74,11 @@ pub fn refusal(
         ),
         ServiceRefused::Silent(nodes) => writeln!(out, "{}", WithNames(snapshot, Impediment::Silent(nodes))),
         ServiceRefused::Impeded(impediment) => writeln!(out, "{}", WithNames(snapshot, impediment)),
-        ServiceRefused::Written => writeln!(
-            out,
-            "a program on another node has the service's device open for writing, so the service could not start \
-             again. See `service list`."
-        ),
+        ServiceRefused::NotStopped => writeln!(out, "the service is not stopped. Run `service stop` first."),
+        ServiceRefused::NoDevices => writeln!(out, "the service has no volume group and no file system to repair."),
+        ServiceRefused::Held(node) => {
+            writeln!(out, "{} still holds the service. See `service list`.", snapshot.name(node))
+        }
         ServiceRefused::Pending => {
             writeln!(out, "the cluster has not agreed on this node's previous request yet. Retry in a moment.")
         }

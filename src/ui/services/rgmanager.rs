@@ -37,7 +37,7 @@ pub const fn state(condition: Condition) -> Code {
         Condition::Unknown => UNKNOWN,
         Condition::Stuck | Condition::Found | Condition::Conflict => FAILED,
         Condition::Failed => RECOVERABLE,
-        Condition::Stopped => DISABLED,
+        Condition::Stopped | Condition::Repair => DISABLED,
     }
 }
 
@@ -65,7 +65,9 @@ pub fn verdict(command: &ServiceCommand, snapshot: &Snapshot<'_>) -> Code {
             | ServiceRefused::NoDisk(_)
             | ServiceRefused::Silent(_)
             | ServiceRefused::Unheard(_)
-            | ServiceRefused::Written
+            | ServiceRefused::NotStopped
+            | ServiceRefused::NoDevices
+            | ServiceRefused::Held(_)
             | ServiceRefused::Impeded(_)
             | ServiceRefused::Tainted(_),
         ) => (250, "Temporary failure; try again"),

@@ -599,7 +599,7 @@ fn status_names_selinux_if_the_agent_is_in_the_domain_of_the_kernel() {
 #[test]
 fn status_names_the_file_with_which_multipathd_could_undo_a_fence() {
     with(&active(), &cluster(), |snapshot| {
-        let gaps = Gaps { multipath: Some(Gap::written("remove it from /etc/multipath.conf")), firewall: None };
+        let gaps = Gaps { multipath: Some(Gap::written("remove it from /etc/multipath.conf")), ..Gaps::default() };
         let snapshot = Snapshot { agent: &AgentInfo { gaps, ..*snapshot.agent }, ..*snapshot };
         let mut text = String::new();
         render(Topic::Details, Form::Text, &snapshot, &mut text).unwrap();

@@ -164,7 +164,7 @@ impl Rig {
             limit_ms: 0,
             exclusive: false,
             is_forgotten: false,
-            last_written: None,
+            guarding: quorate::base::guards::Guarding::Keep,
             tests_writes: false,
             disks: quorate::base::DiskSet::ALL,
             lease_ms: boottime_ms() + u64::from(LONG_MS),

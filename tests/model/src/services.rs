@@ -8,6 +8,7 @@
 use std::rc::Rc;
 
 use quorate::base::directives::{Flags, ServiceRequest, Verb};
+use quorate::base::guards::Guarding;
 use quorate::base::service::{Fault, Operation, Outcome, State};
 use quorate::base::{
     ConfigStamp, Directives, DiskChanges, DiskSet, Incarnation, Incarnations, NodeId, NodeSet, ServiceId, Term, View,
@@ -96,7 +97,7 @@ struct Resource {
 }
 
 impl Effects for Resource {
-    fn begin(&mut self, _: ServiceId, _: u8, operation: Operation, _: u32) -> Op {
+    fn begin(&mut self, _: ServiceId, _: u8, operation: Operation, _: Guarding, _: u32) -> Op {
         assert!(self.operation.is_none_or(Operation::only_reads), "a start or a stop was abandoned");
         self.operation = Some(operation);
         self.active |= operation == Operation::Start;

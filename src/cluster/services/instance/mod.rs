@@ -7,7 +7,9 @@
 //!  Found -----+                        Stuck (until the resource stops after all)
 //! ```
 
+mod guard;
 mod operations;
+mod repair;
 mod warnings;
 
 use super::context::{Context, Effects};
@@ -15,6 +17,7 @@ use super::displaced::Displaced;
 use super::probes::Probes;
 use super::spec::{Role, ServiceSpec};
 use crate::base::directives::{ServiceRequest, Verb};
+use crate::base::guards::Guarding;
 use crate::base::limits::RESOURCES_MAX;
 use crate::base::service::{
     Failure, Fault, Finding, Obstacle, OnStuck, Operation, Outcome, Record, STANDSTILL_MS, ServiceReport, State,
@@ -22,6 +25,8 @@ use crate::base::service::{
 use crate::base::{NodeId, ResourceSet};
 use crate::cluster::event::{FailedStart, Op};
 use crate::cluster::trace::ServiceEvent;
+use guard::Guard;
+use repair::Repair;
 use warnings::Warnings;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
@@ -57,6 +62,7 @@ struct InFlight {
     op: Op,
     resource: u8,
     operation: Operation,
+    guarding: Guarding,
     begun_ms: u64,
     /// A failure would be due to an outage that the service cannot be blamed for.
     excused: bool,
@@ -76,8 +82,8 @@ pub struct Supervised<'a> {
     pub is_starting: bool,
     /// An operator has said that a script which cannot prove its stop is to be believed.
     pub is_forgotten: bool,
-    /// The resources whose probes must first look for the end of a writer that an earlier operation has found.
-    pub written: ResourceSet,
+    /// The agent must not put the guards of its devices up: an operation has begun to lift them (rule X5).
+    pub is_released: bool,
 }
 
 /// The failures of a service on this node.
@@ -168,8 +174,8 @@ pub(super) struct Instance {
     new_checks: ResourceSet,
     /// The resources whose last operation was a check that found a mark of errors.
     error_marks: ResourceSet,
-    /// The resources whose device a program had open for writing when an operation last looked (rule V4).
-    written: ResourceSet,
+    guard: Guard,
+    repair: Option<Repair>,
     warnings: Warnings,
     stopping: Stopping,
     in_flight: Option<InFlight>,
@@ -202,7 +208,8 @@ impl Instance {
             unverified: ResourceSet::EMPTY,
             new_checks: ResourceSet::EMPTY,
             error_marks: ResourceSet::EMPTY,
-            written: ResourceSet::EMPTY,
+            guard: Guard::Up,
+            repair: None,
             warnings: Warnings::default(),
             stopping: Stopping::default(),
             in_flight: None,
@@ -219,23 +226,17 @@ impl Instance {
         let gained = spec.those(|new| own.iter().all(|index| self.spec.resources[index].digest != new.digest));
         // Rule S12: if the old definition has run somewhere, this node was to blame, and is not repaired by a change.
         let stays_suspect = self.history.failed_start.is_some() && self.untried.is_empty();
-        // The device that is being written may be that of any of the new mounts.
-        let written = spec.those(|new| new.exclusive && self.has_writer());
         let Instance { was_here, stopped_here, .. } = *self;
-        *self = Instance { gained, written, was_here, stopped_here, ..Instance::new(spec) };
+        *self = Instance { gained, was_here, stopped_here, ..Instance::new(spec) };
         if stays_suspect {
             self.history.failed_start = Some(FORGOTTEN_START);
         }
     }
 
-    /// Rule V4: does a program write to one of its devices?
-    pub fn has_writer(&self) -> bool {
-        !self.written.is_empty()
-    }
-
-    /// Rule V4: a program writes to a device of an outdated service. That may be the device of any gained mount.
-    pub fn inherit_writer(&mut self) {
-        self.written = self.written.union(self.gained.intersection(self.spec.those(|new| new.exclusive)));
+    /// Rule X6: is a program such as fsck at work on one of its devices, or may one be?
+    fn has_writer(&self) -> bool {
+        let is_written = self.history.last.is_some_and(|failure| failure.fault == Fault::Written);
+        self.repair.is_some() || (self.state == State::Stuck && is_written)
     }
 
     /// Takes a definition with the same resources. A new `check` is tried at once.
@@ -259,8 +260,12 @@ impl Instance {
     }
 
     pub fn supervised(&self) -> Supervised<'_> {
-        let Instance { is_forgotten, written, .. } = *self;
-        Supervised { spec: &self.spec, is_starting: self.state == State::Starting, is_forgotten, written }
+        Supervised {
+            spec: &self.spec,
+            is_starting: self.state == State::Starting,
+            is_forgotten: self.is_forgotten,
+            is_released: self.guard != Guard::Up,
+        }
     }
 
     pub fn failed_start(&self) -> Option<FailedStart> {
@@ -276,7 +281,7 @@ impl Instance {
     }
 
     fn finding(&self) -> Option<Finding> {
-        self.probes.finding(&self.spec)
+        self.finding_of_repair().or_else(|| self.probes.finding(&self.spec))
     }
 
     /// Does it hold more than a stray copy?
@@ -301,7 +306,7 @@ impl Instance {
         ServiceReport {
             state: if probing { State::Unknown } else { self.state },
             busy: self.is_busy(),
-            awaits_check: self.state == State::Running && !self.unverified.is_empty(),
+            awaits_check: (self.state == State::Running && !self.unverified.is_empty()) || self.prepares_repair(),
             obstacle: node_obstacle.or(self.stopped_here.then_some(Obstacle::StoppedHere)).or(failed),
             failure: self.history.last,
             give_ups: self.history.give_ups,
@@ -351,6 +356,7 @@ impl Instance {
     /// Begins to stop the resources: all of them, or for a restart those from `restart_from` on.
     pub fn stop(&mut self, restart_from: Option<u8>, cx: &Context<'_>, effects: &mut dyn Effects) {
         self.stopping.restart_from = restart_from;
+        self.repair = self.repair.map(|_| Repair::Ending);
         if matches!(self.state, State::Found | State::Starting | State::Running) {
             if self.finding().is_some_and(|finding| finding.exclusive) {
                 // Its users may be daemons that no probe finds.
@@ -364,7 +370,8 @@ impl Instance {
     /// Calls off a stop that has failed. What was only found stays so, since the service may have an owner.
     pub fn call_off_stop(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) {
         match self.finding() {
-            _ if self.state != State::Stuck => {}
+            // The end of a repair waits for its last writer.
+            _ if self.state != State::Stuck || self.repair.is_some() => {}
             Some(_) if self.is_busy() => {}
             Some(_) => self.enter(State::Found, cx, effects),
             None => self.enter(State::Starting, cx, effects),
@@ -456,6 +463,7 @@ impl Instance {
         }
         self.leave_to_operator(request.force);
         match request.verb {
+            Verb::Stop if request.node == Some(cx.me) && self.begin_repair(cx, effects) => {}
             Verb::Stop => self.stop(None, cx, effects),
             Verb::Restart if self.state.holds() => {
                 // Rule S3: if the stop fails, the service is better off running than stuck.
@@ -577,6 +585,7 @@ impl Instance {
                     (self.history.last, self.has_swept) = (None, true);
                 }
                 self.probes = Probes::after_stop(cx.now_ms);
+                self.repair = None;
                 self.stopping.on_stuck = OnStuck::ResetOnce;
                 self.enter(State::Stopped, cx, effects);
             }

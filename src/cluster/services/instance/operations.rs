@@ -1,6 +1,7 @@
 //! The operations on the resources of one service: which one is due, and what follows from its result.
 
 use super::{Duty, HasSuccessor, InFlight, Instance};
+use crate::base::guards::Guarding;
 use crate::base::service::{Failure, Fault, Obstacle, OnStuck, Operation, Outcome, State};
 use crate::cluster::event::Op;
 use crate::cluster::services::context::{Context, Effects};
@@ -30,15 +31,13 @@ impl Instance {
         }
         let is_due = |index: &usize| cx.now_ms >= self.due_ms[*index];
         let (operation, index) = match self.state {
+            State::Found if self.repair.is_some() => {
+                let may_release = cx.may_start() && cx.lost_disk(&self.spec).is_none();
+                (Operation::Start, if may_release { self.due_for_repair() } else { None })
+            }
+            State::Unknown | State::Stopped | State::Found if node_obstacle.is_some() => return,
             State::Unknown | State::Stopped | State::Found => {
-                // Rule V4: all nodes wait for the end of a writer, so no obstacle keeps this one from looking.
-                // It must not find the resources of an outdated service, though.
-                let has_writer = self.has_writer() && self.gained.is_empty();
-                let urgent = urgent || self.awaited_answer().is_some() || has_writer;
-                if node_obstacle.is_some() && !has_writer {
-                    return;
-                }
-                (Operation::Probe, self.probes.due(urgent, cx.now_ms))
+                (Operation::Probe, self.probes.due(urgent || self.awaited_answer().is_some(), cx.now_ms))
             }
             // During a pause, the resources before the one that has failed are looked after as if the service ran.
             State::Starting if !self.is_paused_at(self.spec.all().without(self.started).first()) => {
@@ -86,12 +85,14 @@ impl Instance {
             // Rule S10: they are checked again before the next start. A daemon may have died because its mount went.
             self.started = self.started.without(self.spec.requirements());
         }
-        let op = effects.begin(self.spec.id, resource, operation, timeout_ms);
+        let guarding = self.begin_guarding(operation, index);
+        let op = effects.begin(self.spec.id, resource, operation, guarding, timeout_ms);
         let overdue_ms = Some(cx.now_ms + u64::from(timeout_ms) + OVERDUE_MS);
         self.in_flight = Some(InFlight {
             op,
             resource,
             operation,
+            guarding,
             begun_ms: cx.now_ms,
             excused: false,
             may_block: false,
@@ -136,10 +137,11 @@ impl Instance {
             self.taint(cx, effects);
         }
         let index = usize::from(resource);
-        if outcome == Outcome::Failed(Fault::Written) {
-            self.written.set(index, true);
-        } else if shows_no_writer(operation, outcome) {
-            self.written.set(index, false);
+        if failure.is_none() {
+            self.end_guarding(ended.guarding);
+        }
+        if ended.guarding == Guarding::ReleaseForRepair {
+            return self.released(index, failure, cx, effects);
         }
         if !matches!(outcome, Outcome::Warning(_)) {
             self.error_marks.set(index, outcome == Outcome::DoneWithErrorMark);
@@ -346,18 +348,6 @@ impl Instance {
         }
         let keeps_some = stays && self.held.first() < Some(failure.resource.into());
         self.stop(keeps_some.then_some(failure.resource), cx, effects);
-    }
-}
-
-/// Rule V4: has the operation looked for a writer, and found none? A stop needs only a device that is not claimed, and
-/// a failure may come before the search, unless the probe has got as far as to judge the resource.
-fn shows_no_writer(operation: Operation, outcome: Outcome) -> bool {
-    match outcome {
-        _ if operation == Operation::Stop => false,
-        Outcome::Failed(Fault::Io | Fault::NoDevice | Fault::NotFenced) => operation == Operation::Probe,
-        Outcome::Failed(Fault::Busy | Fault::NotInstalled | Fault::Misconfigured) => operation == Operation::Probe,
-        Outcome::Failed(_) => false,
-        _ => true,
     }
 }
 

@@ -302,7 +302,7 @@ impl World {
             Action::Flush { disk, op } => self.begin_flush(node, disk.into(), op),
             Action::Lockspace { op, name, command } => self.lockspace_command(node, op, name, command),
             Action::Disconnect { op, cluster, incarnations } => self.disconnect(node, op, cluster, &incarnations),
-            Action::Resource { op, service, resource, operation, timeout_ms } => {
+            Action::Resource { op, service, resource, operation, timeout_ms, .. } => {
                 self.begin_operation(node, op, (service, resource), operation, timeout_ms);
             }
             Action::OpenGate { view } => {

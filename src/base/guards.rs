@@ -1,0 +1,50 @@
+//! The guards that keep a node from writing to the devices of services (docs/internals/protocol/guards.md).
+
+use serde::{Deserialize, Serialize};
+
+/// What an operation does to the guards of its service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Guarding {
+    /// Nothing.
+    Keep,
+    /// This start lifts them first (rule X5).
+    Release,
+    /// This start lifts them, and starts nothing but a volume group (rule X6).
+    ReleaseForRepair,
+    /// This stop has succeeded only when they are back (rule X4).
+    Restore,
+    /// As `Restore`, and it fails for as long as a program has a device open for writing (rule X6).
+    RestoreAfterRepair,
+}
+
+impl Guarding {
+    /// Does the operation lift them?
+    pub const fn releases(self) -> bool {
+        matches!(self, Guarding::Release | Guarding::ReleaseForRepair)
+    }
+
+    /// Does the operation raise them?
+    pub const fn restores(self) -> bool {
+        matches!(self, Guarding::Restore | Guarding::RestoreAfterRepair)
+    }
+}
+
+/// What is wrong with the guards of a service on this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Flaws {
+    /// This node has a device of it that it does not own, and cannot guard.
+    pub is_unguarded: bool,
+    /// A bare mount point has files, which the mount would hide.
+    pub hides_files: bool,
+    /// The gravest line of /etc/fstab for one of its file systems.
+    pub fstab: Option<FstabLine>,
+}
+
+/// A line of /etc/fstab.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FstabLine {
+    /// Counted from 1.
+    pub number: u32,
+    /// The boot waits for its mount, which the guard refuses.
+    pub fails_boot: bool,
+}
