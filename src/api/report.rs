@@ -226,6 +226,9 @@ pub struct Service {
     pub next: Option<String>,
     pub enabled: bool,
     pub frozen: bool,
+    /// Its owner has the devices for a repair. An agent of 0.2.0 does not tell.
+    #[serde(default)]
+    pub in_repair: bool,
     pub failback: bool,
     pub moved_to: Option<String>,
     pub strays: Vec<u8>,

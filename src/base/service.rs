@@ -422,6 +422,11 @@ impl ServiceReport {
         self.has_writer && self.state == State::Found
     }
 
+    /// As `is_repair`, and also while the repair ends.
+    pub fn holds_for_repair(&self) -> bool {
+        self.has_writer && self.finding.is_some()
+    }
+
     /// An agent of 0.2.0 has no guards, and tells of a program that writes to a device of a service that it does not
     /// own. That counts as a finding that is never confirmed: the owner keeps the service, and nobody mounts it.
     #[must_use]

@@ -226,6 +226,8 @@ pub struct DrainWait {
 pub enum ServiceEvent {
     /// A service has a new state on this or another member.
     State(ServiceId, NodeId, State),
+    /// The repair of a service has a new state on this or another member. It begins as `Found`.
+    Repair(ServiceId, NodeId, State),
     /// An operation has failed on this or another member.
     Failed(ServiceId, NodeId, Failure),
     /// A probe or a check on this or another member has met trouble that is no failure so far.

@@ -5,7 +5,7 @@ use core::fmt::{self, Display, Formatter};
 
 use super::disk_changes::{find_disk, reboot_reason};
 use super::messages::{Age, Count, Disk, WithNames};
-use super::request::{NodeName, Request};
+use super::request::{NodeName, Request, ServiceName};
 use super::services::requests;
 use super::services::row::rows;
 use super::snapshot::Snapshot;
@@ -73,8 +73,11 @@ pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
         Request::Leave | Request::LeaveNow if snapshot.agent.leaving.is_some() => {
             Some(Refusal::Core(RequestRefused::Leaving))
         }
-        Request::Leave | Request::LeaveNow if rows(snapshot).any(|row| row.report(status.node).has_writer) => {
-            Some(Refusal::Written)
+        Request::Leave | Request::LeaveNow
+            if let Some(row) = rows(snapshot).find(|row| row.report(status.node).has_writer) =>
+        {
+            let name = ServiceName::of(row.name()).unwrap_or(ServiceName::UNKNOWN);
+            Some(if row.report(status.node).is_repair() { Refusal::Repair(name) } else { Refusal::Written(name) })
         }
         Request::Leave => core(status.node).map(|why| stays(why, snapshot)),
         // The agent exits after leaving, which would drop any pending eviction that it requested.
@@ -278,8 +281,10 @@ pub enum Refusal {
     NoNode,
     /// No hook of this agent would page anybody.
     NoHook,
-    /// This node has a service for a repair.
-    Written,
+    /// This node has the devices of this service for a repair.
+    Repair(ServiceName),
+    /// The stop of this service waits for a program on this node that writes to one of its devices.
+    Written(ServiceName),
     /// The configuration has no such data disk.
     NoDisk,
     /// The core's reason why a disk cannot be given up. `disk_changes` explains it.
@@ -329,9 +334,16 @@ impl Display for Refusal {
                 "that node's slot is intact, or the cluster repairs it by itself; \
                 see `qdisk`.",
             ),
-            Refusal::Written => f.write_str(
-                "this node has the devices of a service for a repair. End the repair with `service stop` or \
-                 `service start`.",
+            Refusal::Repair(name) => write!(
+                f,
+                "service {0} is in repair on this node. End the repair with `service start {0}` or `service stop {0}`.",
+                name.as_str()
+            ),
+            Refusal::Written(name) => write!(
+                f,
+                "a program on this node has a device of service {} open for writing. Wait until that program has \
+                 ended; `events` names it.",
+                name.as_str()
             ),
             Refusal::Alone => f.write_str(
                 "no other node is a member, so the cluster stops when this node leaves. `leave now` leaves anyway.",

@@ -37,6 +37,9 @@ impl<const N: usize> Word<N> {
     }
 }
 
+/// The word that an operator types for a stop that gives the service's devices to a node.
+pub const REPAIR: &str = "repair";
+
 /// The word that an operator types for a verb.
 pub const fn verb_name(verb: Verb) -> &'static str {
     match verb {
@@ -68,6 +71,8 @@ pub struct ServiceCommand {
     pub node: Option<NodeName>,
     /// The owner is reset if it cannot stop the service.
     pub force: bool,
+    /// The verb is `Stop`, and the node gets the service's devices for a repair.
+    pub is_repair: bool,
 }
 
 impl ServiceCommand {
@@ -82,12 +87,16 @@ impl ServiceCommand {
         let name = |word: &str| Word::of(word).filter(|_| !word.is_empty() && !word.contains(char::is_whitespace));
         let (word, service) =
             if first == "service" { (words.next()?, Some(name(words.next()?)?)) } else { (first, None) };
-        let verb = Verb::ALL.into_iter().find(|verb| verb_name(*verb) == word)?;
+        let is_repair = word == REPAIR;
+        let verb = if is_repair { Verb::Stop } else { Verb::ALL.into_iter().find(|verb| verb_name(*verb) == word)? };
         let node = match (words.next(), words.next()) {
             (None, _) => None,
             (Some(node), None) => Some(name(node)?),
             _ => return None,
         };
+        if is_repair {
+            return (service.is_some() && !force).then_some(ServiceCommand { verb, service, node, force, is_repair });
+        }
         let is_valid = matches!(
             (verb, service, node, force),
             (Verb::Move, Some(_), _, _)
@@ -96,22 +105,24 @@ impl ServiceCommand {
                 | (Verb::Freeze | Verb::Thaw | Verb::Forget, Some(_), None, false)
                 | (Verb::Drain | Verb::Undrain, None, _, false)
         );
-        is_valid.then_some(ServiceCommand { verb, service, node, force })
+        is_valid.then_some(ServiceCommand { verb, service, node, force, is_repair })
     }
 
     /// True if it may do harm, and therefore needs a confirmation. A start on a named node may be a move.
     pub const fn interrupts(&self) -> bool {
-        matches!(
-            (self.verb, self.node),
-            (Verb::Stop | Verb::Restart | Verb::Move | Verb::Drain | Verb::Forget, _) | (Verb::Start, Some(_))
-        )
+        !self.is_repair
+            && matches!(
+                (self.verb, self.node),
+                (Verb::Stop | Verb::Restart | Verb::Move | Verb::Drain | Verb::Forget, _) | (Verb::Start, Some(_))
+            )
     }
 }
 
 /// Formats the request as a command line.
 impl Display for ServiceCommand {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", if self.service.is_some() { "service " } else { "" }, verb_name(self.verb))?;
+        let word = if self.is_repair { REPAIR } else { verb_name(self.verb) };
+        write!(f, "{}{word}", if self.service.is_some() { "service " } else { "" })?;
         self.service.iter().chain(&self.node).try_for_each(|name| write!(f, " {}", name.as_str()))?;
         f.write_str(if self.force { " --force" } else { "" })
     }
@@ -265,7 +276,7 @@ impl Display for Request {
 
 /// A line for each request, for tests.
 #[cfg(test)]
-pub(super) const LINES: [&str; 20] = [
+pub(super) const LINES: [&str; 22] = [
     "fence my-vm3",
     "confirm-off 3",
     "replace-slot 3",
@@ -284,6 +295,8 @@ pub(super) const LINES: [&str; 20] = [
     "service start web",
     "service move web my-vm2 --force",
     "service thaw web",
+    "service repair web",
+    "service repair web my-vm2",
     "drain",
     "undrain 2",
 ];
@@ -316,6 +329,8 @@ mod tests {
             "service start web --force",
             "service move web 2 3",
             "service reset web",
+            "service repair",
+            "service repair web --force",
             "service drain web",
             "drain --force",
             "",

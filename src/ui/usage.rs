@@ -90,9 +90,9 @@ pub static WORDS: [Usage; 47] = [
     row(
         Kind::Change,
         "service",
-        "list | start NAME [NODE] | move NAME [NODE] [--force] | stop|restart NAME [--force] | freeze|thaw|forget NAME",
-        "list | start | stop | restart | move | freeze | thaw | forget",
-        &["list", "start", "stop", "restart", "move", "freeze", "thaw", "forget"],
+        "list | start|repair NAME [NODE] | move NAME [NODE] [--force] | stop|restart NAME [--force] | freeze|thaw|forget NAME",
+        "list, start, stop, restart, move, freeze, thaw, repair, forget",
+        &["list", "start", "stop", "restart", "move", "freeze", "thaw", "repair", "forget"],
     ),
     noun("fs", "list | locks | lockspaces", &["list", "locks", "lockspaces"]),
     noun("disk", "list | reservation", &["list", "reservation"]),
@@ -203,13 +203,14 @@ pub fn of(word: &str) -> Option<&'static Usage> {
 
 /// The command for a line that is not a typo, but uses the words of another cluster manager or omits one.
 pub fn synonym(line: &str) -> Option<&'static str> {
-    const ACTIONS: [(&str, &[&str]); 6] = [
+    const ACTIONS: [(&str, &[&str]); 7] = [
         ("service start", &["start", "enable"]),
         ("service stop", &["stop", "disable"]),
         ("service restart", &["restart"]),
         ("service move", &["move", "relocate", "migrate"]),
         ("service freeze", &["freeze", "unmanage"]),
         ("service thaw", &["thaw", "unfreeze", "manage"]),
+        ("service repair", &["repair", "fsck"]),
     ];
     let action = |word| ACTIONS.iter().find(|(_, words)| words.contains(&word)).map(|(command, _)| *command);
     let mut words = line.split_ascii_whitespace();

@@ -22,6 +22,13 @@ pub fn preview(running: &Cluster, next: &Cluster, present: &Services) -> Vec<Str
         lines.push(format!("Service {name} {effect}."));
         lines.extend(warning(&name, next, present));
     }
+    let is_kept =
+        |old: &Service| next.services.get(old.id()).is_some_and(|new| new.resources_digest() == old.resources_digest());
+    for old in running.services.iter().filter(|old| !is_kept(old)) {
+        if present.named(&old.name).is_some_and(|state| state.in_repair) {
+            lines.push(format!("The repair of service {} will end, as soon as no program writes.", old.name));
+        }
+    }
     if lines.is_empty() && running.services != next.services {
         lines.push("No running service will be stopped or moved.".into());
     }
@@ -152,5 +159,5 @@ fn missing_here(kind: &Kind, service: &Service) -> Option<String> {
 }
 
 fn owner_of<'a>(service: &Service, present: &'a Services) -> Option<&'a str> {
-    present.named(&service.name)?.owner.as_deref()
+    present.named(&service.name).filter(|state| !state.in_repair)?.owner.as_deref()
 }

@@ -51,7 +51,7 @@ macro_rules! request {
     };
 }
 
-/// List, start, stop, restart, move, freeze or thaw services. To add one, add a `[[service]]` section to
+/// List, start, stop, restart, move, freeze, thaw or repair services. To add one, add a `[[service]]` section to
 /// /etc/quorate/cluster.toml, as `man quorate.toml` describes, and run `quorate setup`. Each command works on any
 /// member, asks first if clients may be interrupted, and returns when it is done. Exit code 1: refused, failed or
 /// stuck; 7: timed out, but the request stands.
@@ -72,6 +72,7 @@ enum Subcommand {
     Move(Move),
     Freeze(Freeze),
     Thaw(Thaw),
+    Repair(Repair),
     Forget(Forget),
 }
 
@@ -86,6 +87,7 @@ impl ServiceCommandLine {
             Subcommand::Move(command) => command.run(),
             Subcommand::Freeze(command) => command.run(),
             Subcommand::Thaw(command) => command.run(),
+            Subcommand::Repair(command) => command.run(),
             Subcommand::Forget(command) => command.run(),
         }
     }
@@ -141,6 +143,16 @@ request!(Thaw, "thaw", "End a freeze.", {
     #[argh(positional)]
     service: String,
 }, |it| [Some("service"), Some("thaw"), Some(&*it.service)]);
+
+request!(Repair, "repair", "Let one node write to the devices of a stopped service, for fsck or LVM commands. Volume \
+    groups are activated, and nothing is mounted. `service start` or `service stop` ends the repair.", {
+    /// the service
+    #[argh(positional)]
+    service: String,
+    /// the node, by name or id (default: this one)
+    #[argh(positional)]
+    node: Option<String>,
+}, |it| [Some("service"), Some("repair"), Some(&*it.service), it.node.as_deref()]);
 
 request!(Forget, "forget", "Treat the script of a removed or changed service as stopped.", {
     /// the service

@@ -97,6 +97,7 @@ fn stop(machines: &[Survey], cluster: &Cluster, plan: &mut Plan) {
     if !machines.iter().any(|machine| machine.has("agent")) {
         return;
     }
+    quiesce::refuse_repairs(machines, plan);
     machines.iter().for_each(|machine| quiesce.refuse_users(machine, plan));
     plan.downtime.push("All services stop, and all shared file systems are unmounted.".into());
     plan.downtime.extend(quiesce.downtime(machines));

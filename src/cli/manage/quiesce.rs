@@ -135,6 +135,13 @@ pub(super) fn refuse_frozen(machines: &[Survey], is_chosen: &dyn Fn(&report::Ser
     }
 }
 
+/// Refuses while a service is in repair, since a stop of the agents would take the devices from an fsck.
+pub(super) fn refuse_repairs(machines: &[Survey], plan: &mut Plan) {
+    for report::Service { name, .. } in services(machines).services.iter().filter(|service| service.in_repair) {
+        plan.refuse(format!("Service {name} is in repair. End the repair first: `quorate service stop {name}`"));
+    }
+}
+
 /// The services as a member reports them.
 pub(super) fn services(machines: &[Survey]) -> Services {
     let members = machines.iter().filter(|machine| machine.has("member"));

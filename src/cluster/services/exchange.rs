@@ -226,6 +226,12 @@ impl Services {
             if new.tainted && !old.tainted {
                 effects.log(ServiceEvent::Tainted(spec.id, from));
             }
+            if new.holds_for_repair() || (old.holds_for_repair() && !new.state.holds()) {
+                if new.state != old.state {
+                    effects.log(ServiceEvent::Repair(spec.id, from, new.state));
+                }
+                continue;
+            }
             if new.state != old.state && (new.state.holds() || old.state.holds()) {
                 effects.log(ServiceEvent::State(spec.id, from, new.state));
             }

@@ -287,9 +287,8 @@ impl Overview<'_> {
     /// The first service on this node from which the service must stay apart.
     pub(super) fn rival(&self, service: usize, node: NodeId) -> Option<usize> {
         // A repair runs nothing that could disturb another service.
-        let is_repair = |report: ServiceReport| report.has_writer && report.finding.is_some();
         self.others_on(service, node)
-            .find(|other| self.are_rivals(service, *other) && !is_repair(self.report(*other, node)))
+            .find(|other| self.are_rivals(service, *other) && !self.report(*other, node).holds_for_repair())
     }
 
     fn are_rivals(&self, one: usize, other: usize) -> bool {
@@ -390,6 +389,9 @@ impl Overview<'_> {
         }
         if !self.directive(service).flags.contains(Flags::STOPPED) {
             return Err(ServiceRefused::NotStopped);
+        }
+        if let Some(obstacle @ (Obstacle::NotListed | Obstacle::NotMember)) = self.barred(service, node) {
+            return Err(ServiceRefused::Cannot(node, obstacle));
         }
         let is_own_repair = |holder: &NodeId| *holder == node && self.report(service, node).is_repair();
         if let Some(holder) = self.holders(service).iter().find(|holder| !is_own_repair(holder)) {

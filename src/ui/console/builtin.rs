@@ -103,7 +103,7 @@ pub(super) fn wants_node(text: &str) -> bool {
     let mut words = rest.split_ascii_whitespace();
     match (first, words.next(), words.next_back()) {
         ("fence" | "confirm-off" | "replace-slot" | "admit" | "drain" | "undrain", None, None) => true,
-        ("service", Some("start" | "move"), Some(_)) => words.next().is_none(),
+        ("service", Some("start" | "move" | "repair"), Some(_)) => words.next().is_none(),
         ("clusvcadm", Some(_), Some(last)) => last == "-m",
         ("clustat", Some("-m"), None) => true,
         ("cman_tool", Some("nodes" | "kill"), Some(last)) => last == "-n",

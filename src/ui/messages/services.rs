@@ -8,7 +8,7 @@ use crate::base::service::{Failure, Fault, Obstacle, Operation, State};
 use crate::base::{NodeId, NodeSet, ServiceId};
 use crate::cluster::trace::ServiceEvent;
 use crate::config::service::{Kind, Required};
-use crate::ui::request::verb_name;
+use crate::ui::request::{REPAIR, verb_name};
 use crate::ui::snapshot::Snapshot;
 
 /// A sentence names at most this many nodes, and counts the others.
@@ -148,7 +148,7 @@ impl Display for Plain<Fault> {
             Fault::NoProcess => "no processes",
             Fault::TooSmall => "the device is too small",
             Fault::NoJournal => "no journal",
-            Fault::Written => "a program writes to its device",
+            Fault::Written => "a program has its device open for writing",
             Fault::AddressTaken => "another machine has its IP address",
             Fault::RootDisk => "its root disk fails",
             Fault::Forgotten => "at an earlier start",
@@ -190,7 +190,7 @@ pub fn remedy(snapshot: &Snapshot<'_>, id: ServiceId, failure: Failure) -> &'sta
         (Fault::NotFenced, _) => "add all disks below it to [[data]]",
         (Fault::MountRefused, _) => "`events` there has the kernel's reason",
         (Fault::Unclean, _) => "a mount could lose data; see guide/troubleshooting.md",
-        (Fault::Damaged, _) => "repair it; see guide/troubleshooting.md",
+        (Fault::Damaged, _) => "check it in a `service repair`; see guide/troubleshooting.md",
         (Fault::Busy, _) => "stop the process that uses it, see `events` there",
         (Fault::NoLink, _) => "check the floating IP for a typo, then the network interface and its cable",
         (Fault::Io, _) => "see `dmesg` there, and check the disk, its paths, and the free space of a thin pool",
@@ -198,8 +198,9 @@ pub fn remedy(snapshot: &Snapshot<'_>, id: ServiceId, failure: Failure) -> &'sta
         (Fault::CheckMissing, _) => "install that program there, or correct its path",
         (Fault::NoProcess, _) => "restart the service; a daemon outside its unit needs a check program",
         (Fault::TooSmall, _) => "if the disk has grown, rescan it there",
-        (Fault::NoJournal, _) => "it needs an fsck after each crash, until you add one with tune2fs -j",
-        (Fault::Written, _) => "wait until that program has ended",
+        (Fault::NoJournal, _) => "it needs an fsck after each crash, until you add one: tune2fs -j on the owner",
+        (Fault::Written, Operation::Start) => "end that program, which `events` there names; only the owner may write",
+        (Fault::Written, _) => "`events` there names that program",
         (Fault::AddressTaken, _) => "`events` there has the MAC address of that machine",
         (Fault::RootDisk, _) => "see its console, repair the disk, and reset the machine",
         (Fault::Forgotten, _) => "`journalctl -t quorate` there has the cause",
@@ -269,10 +270,11 @@ pub const fn obstacle_kind(obstacle: Obstacle) -> &'static str {
 /// The request as an operator types it.
 impl Display for WithNames<'_, ServiceRequest> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let WithNames(snapshot, ServiceRequest { verb, service, node, force }) = *self;
+        let WithNames(snapshot, request @ ServiceRequest { verb, service, node, force }) = *self;
+        let word = if request.is_repair() { REPAIR } else { verb_name(verb) };
         match service {
-            ServiceId::NONE => f.write_str(verb_name(verb))?,
-            service => write!(f, "service {} {}", verb_name(verb), WithNames(snapshot, service))?,
+            ServiceId::NONE => f.write_str(word)?,
+            service => write!(f, "service {word} {}", WithNames(snapshot, service))?,
         }
         node.iter().try_for_each(|node| write!(f, " {}", WithNames(snapshot, NodeSet::of(*node))))?;
         f.write_str(if force { " --force" } else { "" })
@@ -302,6 +304,15 @@ impl Display for WithNames<'_, ServiceEvent> {
                     State::Stopped | State::Unknown => "is stopped",
                 };
                 write!(f, "Service {} {is} on {}.", name(id), on(node))
+            }
+            ServiceEvent::Repair(id, node, state) => {
+                let does = match state {
+                    State::Found | State::Starting | State::Running => "begins",
+                    State::Stopping => "is ending",
+                    State::Stuck => "cannot end yet; see `service list`",
+                    State::Stopped | State::Unknown => "has ended",
+                };
+                write!(f, "The repair of service {} on {} {does}.", name(id), on(node))
             }
             ServiceEvent::Failed(id, node, failure) => {
                 let head = if needs_repair(failure) { "ALARM: service" } else { "Service" };

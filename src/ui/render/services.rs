@@ -126,6 +126,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                 json.maybe_text("next", row.next().map(name))?;
                 json.flag("enabled", row.is_enabled())?;
                 json.flag("frozen", row.has(Flags::FROZEN))?;
+                json.flag("in_repair", row.repaired_on().is_some())?;
                 json.flag("failback", row.service.failback)?;
                 json.flag("reset_used", row.has(Flags::RESET_USED))?;
                 json.maybe_text("moved_to", row.directive().moved_to.map(name))?;

@@ -4,7 +4,7 @@ use core::fmt::{self, Arguments, Write};
 
 use super::row::{Condition, Row};
 use crate::base::directives::Flags;
-use crate::base::service::{Failure, Obstacle, Operation, State};
+use crate::base::service::{Failure, Fault, Obstacle, Operation, State};
 use crate::base::{NodeId, ServiceId};
 use crate::cluster::services::{StuckNotReset, TaintedNotReset};
 use crate::cluster::status::Stage;
@@ -50,10 +50,11 @@ pub fn each(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
         Condition::Silent => silent(row, emit)?,
         Condition::Failed if !row.nodes_in(State::Running).is_empty() => held(row, emit)?,
         Condition::Failed if let Some(node) = row.owner() => emit(format_args!(
-            "only partly up: {} keeps the resources that precede the failed resource. The next attempt may move them, \
-             so run `service freeze {}` before a repair. Then thaw and start the service.",
+            "only partly up: {} keeps the resources that precede the failed resource. The next attempt may move them. \
+             To work on them there, run `service freeze {name}`; then thaw and start the service. For an fsck, run \
+             `service stop {name}` and `service repair {name}`.",
             row.snapshot.name(node),
-            row.name()
+            name = row.name()
         ))?,
         Condition::Waiting | Condition::Failed => waiting(row, emit)?,
         _ => held(row, emit)?,
@@ -117,8 +118,9 @@ fn error_mark(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     let Some(resource) = row.owner().and_then(|owner| row.report(owner).error_mark) else { return Ok(()) };
     emit(format_args!(
         "{} works, but is marked as having errors. Look at its disk first. When the service can be stopped, check the \
-         file system with `fsck -n`; see \"Check a service's file system\" in guide/troubleshooting.md.",
-        resource_name(row.snapshot, row.service.id(), resource)
+         file system after `service repair {}`; see \"Check a service's file system\" in guide/troubleshooting.md.",
+        resource_name(row.snapshot, row.service.id(), resource),
+        row.name()
     ))
 }
 
@@ -225,6 +227,16 @@ fn held(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     }
     let Some(node) = row.stuck().first().or(row.owner()) else { return Ok(()) };
     let (report, on) = (row.report(node), row.snapshot.name(node));
+    if report.is_repair() {
+        return repair(row, node, emit);
+    }
+    if report.state == State::Stuck && report.failure.is_some_and(|failure| failure.fault == Fault::Written) {
+        let what = if report.holds_for_repair() { "repair" } else { "stop" };
+        return emit(format_args!(
+            "a program on {on} has a device of the service open for writing; `events` there names it. The {what} ends \
+             by itself when that program has ended. Until then no node starts the service."
+        ));
+    }
     let outdated = row.outdated().contains(node);
     if let Some(failure) = report.failure.filter(|failure| row.obstacle(node) != Some(Obstacle::Failed(*failure))) {
         // The resources of the previous definition are known only by their numbers.
@@ -258,7 +270,7 @@ fn held(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
                 "{on} WILL BE RESET unless the stop succeeds first. `service freeze {name}` prevents that."
             )),
             Fate::Stays(why) => emit(format_args!("{on} is not reset, because {why}.")),
-            Fate::Asks(why) if outdated || report.obstacle == Some(Obstacle::ShuttingDown) => {
+            Fate::Asks(why) if outdated || report.has_writer || report.obstacle == Some(Obstacle::ShuttingDown) => {
                 emit(format_args!("{on} keeps trying, and is not reset, because {why}."))
             }
             Fate::Asks(why) if row.obstacle(node) == Some(Obstacle::Drained) && row.is_enabled() => emit(format_args!(
@@ -273,6 +285,18 @@ fn held(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
         },
         _ => Ok(()),
     }
+}
+
+/// Rule X6: this node has the devices for a repair, or is about to get them.
+fn repair(row: &Row<'_>, node: NodeId, emit: Emit<'_>) -> fmt::Result {
+    let (name, on) = (row.name(), row.snapshot.name(node));
+    if row.report(node).awaits_check {
+        return emit(format_args!("{on} is about to get its devices for a repair."));
+    }
+    emit(format_args!(
+        "in repair: only {on} can write to its devices. `service start {name}` or `service stop {name}` ends the \
+         repair."
+    ))
 }
 
 /// Reports the view's directives for the service.
@@ -336,7 +360,7 @@ fn fate(row: &Row<'_>, node: NodeId) -> Fate {
             StuckNotReset::ResetUsed => "a node was already reset for this service",
             StuckNotReset::Untried => "the service has never run as it is configured",
             StuckNotReset::HeldElsewhere => "another node holds the service too",
-            StuckNotReset::Holds(_) => "it runs a service that is frozen or can run nowhere else",
+            StuckNotReset::Holds(_) => "it has a service that is frozen, in repair, or can run nowhere else",
         }),
     }
 }

@@ -50,14 +50,14 @@ pub fn answer(command: &ServiceCommand, snapshot: &Snapshot<'_>, out: &mut dyn W
         (services.may_request)(ServiceRequest { verb: Verb::Start, ..asked }),
         Err(NoDisk(_) | Silent(_) | Impeded(_))
     );
-    if asked.verb == Verb::Stop && has_no_view && row.as_ref().is_some_and(|row| row.holders().is_empty()) {
+    if is_stop(asked) && has_no_view && row.as_ref().is_some_and(|row| row.holders().is_empty()) {
         return print(
             Waiting,
             "It is stopped, but may start again if this node fails before the cluster can record that.",
         );
     }
     let silent = row.as_ref().map(|row| row.holders().intersection(status.silent()));
-    if let Some(silent) = silent.filter(|nodes| asked.verb == Verb::Stop && !nodes.is_empty()) {
+    if let Some(silent) = silent.filter(|nodes| is_stop(asked) && !nodes.is_empty()) {
         let silent = some_nodes(snapshot, silent);
         writeln!(out, "It may still run on {silent}, from which no answer comes. If you can, stop it there too.")?;
         return Ok(api::State::Waiting);
@@ -70,6 +70,9 @@ pub fn answer(command: &ServiceCommand, snapshot: &Snapshot<'_>, out: &mut dyn W
     };
     if !all_know(snapshot) {
         return unconfirmed(snapshot, out);
+    }
+    if let Some((row, node)) = row.as_ref().zip(request.node).filter(|_| request.is_repair()) {
+        return of_repair(of_service(request, row), row, node, out);
     }
     let progress = match row {
         Some(row) => describe(of_service(request, &row), &row, request.node, out),
@@ -157,15 +160,20 @@ impl From<Progress> for api::State {
     }
 }
 
+fn is_stop(request: ServiceRequest) -> bool {
+    request.verb == Verb::Stop && !request.is_repair()
+}
+
 /// Is this a stop that takes effect on this node alone?
 fn is_local_stop(asked: ServiceRequest, row: &Row<'_>) -> bool {
     let status = row.snapshot.status;
-    asked.verb == Verb::Stop && !status.quorate && row.report(status.node).obstacle.is_some()
+    is_stop(asked) && !status.quorate && row.report(status.node).obstacle.is_some()
 }
 
 /// The core may have chosen a node for a request that named none.
 fn is_same(asked: ServiceRequest, other: ServiceRequest) -> bool {
-    (asked.verb, asked.service, asked.node.or(other.node)) == (other.verb, other.service, other.node)
+    asked.is_repair() == other.is_repair()
+        && (asked.verb, asked.service, asked.node.or(other.node)) == (other.verb, other.service, other.node)
 }
 
 /// The request as a view has carried it out. `None` if none has since the operator made it.
@@ -184,6 +192,25 @@ fn carried_out(command: &ServiceCommand, asked: ServiceRequest, snapshot: &Snaps
     }
     // The log has wrapped around during a long wait. The client would have seen a request expire before that.
     Some(asked)
+}
+
+/// Answers for a repair on this node.
+fn of_repair(progress: Progress, row: &Row<'_>, node: NodeId, out: &mut dyn Write) -> Outcome {
+    let (name, on) = (row.name(), row.snapshot.name(node));
+    match progress {
+        Done => writeln!(
+            out,
+            "Service {name} is in repair on {on}. Nothing is mounted, and only that node can write to the devices: run \
+             fsck or LVM commands there.\nAfterwards run `service start {name}`, or `service stop {name}` to keep the \
+             service stopped."
+        )?,
+        Waiting => writeln!(out, "Waiting until {on} can write to the devices of {name}.")?,
+        Failed => {
+            writeln!(out, "The repair of {name} on {on} has not begun, or has ended; see `events` there.")?;
+            notes::write(row, out)?;
+        }
+    }
+    Ok(progress.into())
 }
 
 /// Answers for a drain, or for the end of one.
@@ -219,7 +246,7 @@ fn of_node(drain: bool, node: NodeId, snapshot: &Snapshot<'_>, out: &mut dyn Wri
     }
     writeln!(out, "{name} {}.", if drain { "is drained, and runs no service" } else { "may run services again" })?;
     rows(snapshot).try_for_each(|row| match (row.condition(), row.owner()) {
-        (Condition::Stopped, _) => Ok(()),
+        (Condition::Stopped | Condition::Repair, _) => Ok(()),
         (Condition::Running, Some(owner)) => {
             writeln!(out, "Service {} is running on {}.", row.name(), snapshot.name(owner))
         }
@@ -253,6 +280,7 @@ fn describe(progress: Progress, row: &Row<'_>, target: Option<NodeId>, out: &mut
     match row.condition() {
         Condition::Failed => write!(out, "Service {name} has failed")?,
         Condition::Conflict => write!(out, "Service {name} is in conflict")?,
+        Condition::Repair => write!(out, "Service {name} is in repair")?,
         Condition::Unchecked => write!(out, "Service {name} is not checked")?,
         condition => write!(out, "Service {name} is {}", condition.as_str())?,
     }

@@ -24,7 +24,7 @@ pub fn resolve(command: &ServiceCommand, snapshot: &Snapshot<'_>) -> Option<Serv
     };
     let node = match &command.node {
         Some(name) => Some(snapshot.find(name)?),
-        None => command.service.is_none().then_some(snapshot.status.node),
+        None => (command.service.is_none() || command.is_repair).then_some(snapshot.status.node),
     };
     Some(ServiceRequest { verb: command.verb, service, node, force: command.force })
 }
@@ -74,10 +74,19 @@ pub fn refusal(
         ),
         ServiceRefused::Silent(nodes) => writeln!(out, "{}", WithNames(snapshot, Impediment::Silent(nodes))),
         ServiceRefused::Impeded(impediment) => writeln!(out, "{}", WithNames(snapshot, impediment)),
-        ServiceRefused::NotStopped => writeln!(out, "the service is not stopped. Run `service stop` first."),
-        ServiceRefused::NoDevices => writeln!(out, "the service has no volume group and no file system to repair."),
+        ServiceRefused::NotStopped => {
+            writeln!(out, "a repair needs a stopped service. Run `service stop {name}` first.")
+        }
+        ServiceRefused::NoDevices => {
+            writeln!(out, "{name} has no volume group and no file system, so the cluster guards no device for it.")
+        }
+        ServiceRefused::Held(node) if row.as_ref().is_some_and(|row| row.report(node).is_repair()) => {
+            let node = snapshot.name(node);
+            writeln!(out, "{name} is in repair on {node}. Work there, or end that repair with `service stop {name}`.")
+        }
         ServiceRefused::Held(node) => {
-            writeln!(out, "{} still holds the service. See `service list`.", snapshot.name(node))
+            writeln!(out, "{name} has not stopped on {} yet. Retry when it has.", snapshot.name(node))?;
+            row.map_or(Ok(()), |row| notes::write(&row, out))
         }
         ServiceRefused::Pending => {
             writeln!(out, "the cluster has not agreed on this node's previous request yet. Retry in a moment.")
@@ -88,7 +97,15 @@ pub fn refusal(
         }
         ServiceRefused::Cannot(node, obstacle) => {
             let why = WithNames(snapshot, (ServiceId::of(name), NodeSet::of(node), obstacle));
-            writeln!(out, "{name} cannot run on {}: {why}.", snapshot.name(node))
+            let what = if command.is_repair { "be repaired" } else { "run" };
+            writeln!(out, "{name} cannot {what} on {}: {why}.", snapshot.name(node))
+        }
+        ServiceRefused::Tainted(node) if command.is_repair => {
+            let node = snapshot.name(node);
+            writeln!(
+                out,
+                "a disk has failed on {node}, whose last writes may still arrive. Repair {name} there, or run `node fence {node}` first."
+            )
         }
         ServiceRefused::Tainted(node) => {
             writeln!(out, "{name} cannot leave {} now.", snapshot.name(node))?;
@@ -104,6 +121,14 @@ pub fn refusal(
 /// Writes the consequences of a command that would be accepted.
 pub fn consequences(command: &ServiceCommand, snapshot: &Snapshot<'_>, f: &mut Formatter<'_>) -> fmt::Result {
     let Ok(request) = check(command, snapshot) else { return Ok(()) };
+    if let Some(node) = request.node.filter(|_| request.is_repair()) {
+        let (name, node) = (WithNames(snapshot, request.service), snapshot.name(node));
+        return write!(
+            f,
+            "{node} will be able to write to the devices of {name}, until `service start {name}` or \
+             `service stop {name}`."
+        );
+    }
     if !command.interrupts() {
         return f.write_str("This needs no confirmation.");
     }
@@ -118,7 +143,14 @@ pub fn consequences(command: &ServiceCommand, snapshot: &Snapshot<'_>, f: &mut F
         write!(f, "{0} will run no services until `node undrain {0}`, even after a reboot.", snapshot.name(node))?;
         return evacuation(node, "is frozen, and stays there", snapshot, f);
     };
-    let (name, holders) = (row.name(), row.holders());
+    let (name, mut holders) = (row.name(), row.holders());
+    if let Some(node) = row.repaired_on() {
+        write!(f, "The repair on {} ends as soon as no program writes to the devices. ", snapshot.name(node))?;
+        if request.force {
+            write!(f, "DANGER: if one does, {} will be reset. ", snapshot.name(node))?;
+        }
+        holders.remove(node);
+    }
     let from = WithNames(snapshot, holders);
     match (request.verb, request.node.map(|node| snapshot.name(node))) {
         _ if !snapshot.status.quorate => {
@@ -195,6 +227,7 @@ pub fn evacuation(node: NodeId, frozen: &str, snapshot: &Snapshot<'_>, f: &mut F
                     None => "needs a node, and will STAY DOWN: no other node can run it",
                 }
             }
+            _ if row.repaired_on() == Some(node) => "is in repair there; end that first with `service stop`",
             _ if row.has(Flags::FROZEN) => frozen,
             _ if row.has(Flags::STOPPED) || !snapshot.status.quorate => "will be stopped",
             _ if row.tainted().contains(node) => "has had a disk fault, and moves only after a wait or a fence",

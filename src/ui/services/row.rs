@@ -2,6 +2,7 @@
 
 use core::ops::Deref;
 
+use crate::base::NodeId;
 pub use crate::cluster::status::service::Condition;
 use crate::cluster::status::service::ServiceStatus;
 use crate::cluster::trace::{ServiceEvent, Trace};
@@ -45,6 +46,11 @@ impl<'a> Row<'a> {
         &self.service.name
     }
 
+    /// The node that has its devices for a repair, also while that repair ends.
+    pub fn repaired_on(&self) -> Option<NodeId> {
+        self.holders().iter().find(|node| self.report(*node).holds_for_repair())
+    }
+
     /// How long it has been in its state, if the event log has the change. The first event about a service does not
     /// count, since it may only tell when this node joined.
     pub fn age_ms(&self) -> Option<u64> {
@@ -55,9 +61,9 @@ impl<'a> Row<'a> {
             .iter()
             .rev()
             .filter_map(|entry| match entry.what {
-                AgentEvent::Core(Trace::Service(ServiceEvent::State(of, node, state))) if of == id => {
-                    Some((entry.at_ms, state.holds().then_some((node, state))))
-                }
+                AgentEvent::Core(Trace::Service(
+                    ServiceEvent::State(of, node, state) | ServiceEvent::Repair(of, node, state),
+                )) if of == id => Some((entry.at_ms, state.holds().then_some((node, state)))),
                 _ => None,
             })
             .peekable();

@@ -349,7 +349,11 @@ impl Instance {
             // A warning, a probe or a check would describe the state before.
             self.warnings = Warnings::default();
             self.in_flight.take_if(|in_flight| in_flight.operation.only_reads());
-            effects.log(ServiceEvent::State(self.spec.id, cx.me, state));
+            if self.repair.is_some() {
+                effects.log(ServiceEvent::Repair(self.spec.id, cx.me, state));
+            } else {
+                effects.log(ServiceEvent::State(self.spec.id, cx.me, state));
+            }
         }
     }
 
@@ -585,9 +589,9 @@ impl Instance {
                     (self.history.last, self.has_swept) = (None, true);
                 }
                 self.probes = Probes::after_stop(cx.now_ms);
-                self.repair = None;
                 self.stopping.on_stuck = OnStuck::ResetOnce;
                 self.enter(State::Stopped, cx, effects);
+                self.repair = None;
             }
             _ => {}
         }

@@ -95,7 +95,9 @@ const nodesCard = (cluster, admin) => card("Nodes", null, table(["Name", "State"
         node.name, nodeState(node, cluster), node.addresses.join(", "), node.votes, admin && nodeActions(node, cluster),
     ])));
 
-const SERVICE_TONES = { running: "good", stopped: "idle", starting: "warn", stopping: "warn", waiting: "warn" };
+const SERVICE_TONES = {
+    running: "good", stopped: "idle", repair: "warn", starting: "warn", stopping: "warn", waiting: "warn",
+};
 
 function serviceState(service, cluster) {
     const doubt = cluster.nodes.some(node => node.name === service.owner && (!node.online || node.silent));
@@ -110,6 +112,8 @@ function serviceActions(service, { nodes }) {
     if (service.frozen) return action("thaw");
     const running = [rowButton("Move", name, () => move(service, nodes)), action("restart")];
     const first = service.state === "running" ? running : action("start");
+    const endRepair = () => request("stop", name, ["service", "stop", name]);
+    if (service.in_repair) return [first, rowButton("End repair", name, endRepair)];
     return [first, service.enabled && action("stop"), action("freeze")];
 }
 
