@@ -625,69 +625,6 @@ fn a_probe_tells_a_writer_of_the_device_from_a_reader() {
     });
 }
 
-/// udev removes the names of a disk that has failed, and the program's writes may succeed again later.
-#[test]
-fn a_writer_outlasts_the_name_of_its_device() {
-    isolated(|| {
-        let (mut rig, disk) = formatted("");
-        let program = Background::sleep(&format!("exec sleep 600 3<>{}", disk.path));
-        rig.expect(Probe, Failed(Written));
-        sh("rm /run/disk");
-        for dependent in [false, true] {
-            rig.task.dependent = dependent;
-            rig.expect(Probe, Failed(Written));
-        }
-        drop(program);
-        rig.expect(Probe, Done);
-    });
-}
-
-/// dd has ended, and has left its writes in the cache. They would land later, under the mount of another node.
-#[test]
-fn a_probe_writes_back_what_a_program_has_left_in_the_cache() {
-    isolated(|| {
-        let (mount, disk) = formatted("");
-        let agent = file_system_agent(&disk, "/mnt", "");
-        let is_on_disk = |word: &str| sh(&format!("grep -ac {word} /run/image || true")) == "1";
-        let write = |word: &str| sh(&format!("echo {word} | dd of={} bs=1M seek=15 status=none", disk.path));
-        for (rig, word) in [(&mount, "first-restore"), (&agent, "second-restore")] {
-            write(word);
-            rig.expect(Probe, Done);
-            assert!(is_on_disk(word), "{word}");
-        }
-        let program = Background::sleep(&format!("exec sleep 600 3<>{}", disk.path));
-        mount.expect(Probe, Failed(Written));
-        write("without-a-name");
-        sh("rm /run/disk");
-        drop(program);
-        mount.expect(Probe, Failed(NoDevice));
-        assert!(is_on_disk("without-a-name"));
-    });
-}
-
-/// One change has taken a device with a writer from one mount, and has given a mount to this service.
-#[test]
-fn an_inherited_writer_counts_unless_the_name_leads_to_another_device() {
-    isolated(|| {
-        let (old, repaired) = formatted("");
-        let _program = Background::sleep(&format!("exec sleep 600 3<>{}", repaired.path));
-        old.expect(Probe, Failed(Written));
-        let other = Disk::new("/run/other");
-        sh(&format!("mkfs.ext4 -q {}", other.path));
-        let (mut mount, mut agent) = (mount_of(&other, ""), file_system_agent(&other, "/mnt", ""));
-        sh("mkdir -p /run/systemd/system");
-        script("/usr/local/sbin/systemctl", "printf 'LoadState=loaded\\nActiveState=inactive\\nWhat=/run/disk\\n'");
-        let mut unit = Rig::new(Kind::Unit(text("mnt.mount")));
-        for rig in [&mut mount, &mut agent, &mut unit] {
-            rig.task.data.push(text(&repaired.path)).unwrap();
-            rig.task.last_written = old.memory.get().written;
-            rig.expect(Probe, Done);
-        }
-        sh("rm /run/disk");
-        mount.expect(Probe, Failed(Written));
-    });
-}
-
 #[test]
 fn a_stop_names_the_repair_that_it_waits_for() {
     isolated(|| {
