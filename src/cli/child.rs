@@ -55,7 +55,7 @@ impl ChildCommand {
             ["mount", device, directory, kind, options] => {
                 if uses_dlm(kind) {
                     // Before Linux 6.0 a tmpfs has no such flag, and a missing mount would be worse.
-                    let _ = fstab::protect_in_image(directory.as_ref());
+                    let _ = resource::immutable::protect_in_image(directory.as_ref());
                 }
                 mount::mount(&Wanted { device, directory, kind, options }, clock::boottime_ms, &mut emit)
             }

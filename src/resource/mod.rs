@@ -13,6 +13,7 @@ mod device;
 mod endpoint;
 mod ext4;
 mod file_system;
+pub mod immutable;
 mod io_errors;
 mod lvm;
 mod mmp;

@@ -12,8 +12,8 @@ use std::{fs, io};
 use rustix::fs::{IFlags, Mode, OFlags, ResolveFlags, ioctl_getflags, ioctl_setflags};
 use rustix::io::Errno;
 
+use super::unit;
 use crate::drv::os::root;
-use crate::resource::unit;
 
 /// Has a file with the path of each directory whose flag we have set. Its line may have left /etc/fstab since.
 const RECORDS: &str = "/etc/quorate/mount-points";
