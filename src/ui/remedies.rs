@@ -233,21 +233,27 @@ pub const fn remedy(trouble: Trouble) -> Remedy {
             "alerts.md",
         ),
         Trouble::Unguarded => (
-            "`quorate events` on this node names what has the device open. End that.",
+            "Mount and repair nothing here. `quorate events` on this node says why.",
             "A node blocks all writes to the devices of the services that it does not own. That has failed, so a \
              mount or an fsck on this node could damage the owner's file system.",
             "alerts.md",
         ),
-        Trouble::FstabFailsBoot | Trouble::FstabLine => (
+        Trouble::FstabLine => (
             "Remove the line from /etc/fstab.",
+            "Only the cluster can mount the file systems of a service, so the line has no use. It does not fail the \
+             boot.",
+            "alerts.md",
+        ),
+        Trouble::FstabFailsBoot => (
+            "Remove the line from /etc/fstab before this node reboots.",
             "Only the cluster can mount the file systems of a service. A boot that waits for such a mount ends in \
-             emergency mode.",
+             emergency mode. If the service uses the mount unit that systemd makes from the line, add noauto instead.",
             "alerts.md",
         ),
         Trouble::HiddenFiles => (
-            "Move the files away, or into the service's file system.",
+            "On a standby, run `chattr -R -i DIRECTORY`, and move the files away.",
             "A program has written into the mount point while nothing was mounted on it. The service cannot see \
-             these files.",
+             these files. The directory is immutable, and the agent makes it so again within 10 s.",
             "alerts.md",
         ),
         Trouble::StrayCopy => (
@@ -269,7 +275,7 @@ pub const fn remedy(trouble: Trouble) -> Remedy {
             "alerts.md",
         ),
         Trouble::FileSystemErrors => (
-            "Stop the service, and check its file system.",
+            "Stop the service. Then run `quorate service repair NAME` and e2fsck.",
             "The kernel has found an error in an ext4 file system of the service. The guide has the steps for e2fsck.",
             "alerts.md",
         ),

@@ -90,7 +90,8 @@ pub static WORDS: [Usage; 47] = [
     row(
         Kind::Change,
         "service",
-        "list | start|repair NAME [NODE] | move NAME [NODE] [--force] | stop|restart NAME [--force] | freeze|thaw|forget NAME",
+        "list | start|repair NAME [NODE] | move NAME [NODE] [--force] | stop|restart NAME [--force] | \
+         freeze|thaw|forget NAME",
         "list, start, stop, restart, move, freeze, thaw, repair, forget",
         &["list", "start", "stop", "restart", "move", "freeze", "thaw", "repair", "forget"],
     ),

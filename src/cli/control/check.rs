@@ -67,7 +67,8 @@ fn of_status(status: &Status, services: &Services) -> (Option<Health>, String, S
         _ => clauses,
     };
     for service in services.services.iter().filter(|service| !service.enabled) {
-        text += &format!("; service {} was stopped by an operator", service.name);
+        let what = if service.in_repair { "is in repair" } else { "was stopped by an operator" };
+        text += &format!("; service {} {what}", service.name);
     }
     let Status { nodes, may_fail, total_votes, expected_votes, .. } = status;
     (

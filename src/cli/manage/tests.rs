@@ -346,6 +346,15 @@ fn a_stop_without_a_working_quorum_disk_says_what_it_forgets() {
 }
 
 #[test]
+fn nothing_stops_the_cluster_during_a_repair() {
+    let service = "[[service]]\nname = 'db'\nresource = [{ kind = 'requires', directory = '/storage' }]";
+    let db = world(0, &services(r#""name":"db","enabled":false,"frozen":false,"in_repair":true"#), service);
+    for plan in [db.with(cluster::pause), db.with(cluster::destroy)] {
+        refused(plan, "Service db is in repair");
+    }
+}
+
+#[test]
 fn nothing_stops_a_frozen_service() {
     let service = "[[service]]\nname = 'db'\nresource = [{ kind = 'requires', directory = '/storage' }]";
     let db = |frozen: bool| {

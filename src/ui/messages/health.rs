@@ -111,7 +111,10 @@ fn service_clause(row: &Row<'_>, reason: Reason, f: &mut Formatter<'_>) -> fmt::
         Trouble::Unguarded => write!(f, "this node could write to a device of service {name}"),
         Trouble::HiddenFiles => write!(f, "a mount point of service {name} has files on this node's root disk"),
         Trouble::FstabFailsBoot if let Some(line) = fstab => {
-            write!(f, "line {line} of /etc/fstab would fail the next boot: its file system belongs to service {name}")
+            write!(
+                f,
+                "line {line} of /etc/fstab would fail the next boot, because its file system belongs to service {name}"
+            )
         }
         Trouble::FstabLine if let Some(line) = fstab => {
             write!(f, "line {line} of /etc/fstab is for a file system of service {name}")
@@ -168,14 +171,15 @@ pub fn advise(snapshot: &Snapshot<'_>, reason: Reason, emit: Emit<'_>) -> fmt::R
         )),
         Trouble::OldCopy => notes::outdated(snapshot, true, &mut |note| emit(format_args!("service {note}"))),
         Trouble::Unguarded => emit(format_args!(
-            "{}. `events` says what keeps the guard from the device",
+            "{}, which it does not own. `events` says why the device is not guarded",
             fmt::from_fn(|f| clause(snapshot, reason, f))
         )),
-        Trouble::FstabFailsBoot | Trouble::FstabLine => {
-            emit(format_args!("{}. Remove the line", fmt::from_fn(|f| clause(snapshot, reason, f))))
+        Trouble::FstabFailsBoot => {
+            emit(format_args!("{}. Remove the line, or add noauto", fmt::from_fn(|f| clause(snapshot, reason, f))))
         }
+        Trouble::FstabLine => emit(format_args!("{}. Remove the line", fmt::from_fn(|f| clause(snapshot, reason, f)))),
         Trouble::HiddenFiles => emit(format_args!(
-            "{}, where the service cannot see them. docs/guide/alerts.md says how to get them out",
+            "{}, where the service cannot see them. See `quorate explain hidden-files`",
             fmt::from_fn(|f| clause(snapshot, reason, f))
         )),
         Trouble::StrayCopy | Trouble::Stranded => {

@@ -88,6 +88,9 @@ fn troubles(snapshot: &Snapshot<'_>, room: usize, out: &mut Wrap<'_>) -> fmt::Re
 fn trouble(snapshot: &Snapshot<'_>, reason: Reason, out: &mut Wrap<'_>) -> fmt::Result {
     let (id, is_notice) = (reason.trouble.as_str(), reason.trouble.severity() == Severity::Notice);
     out.indent(2);
+    if is_notice && reason.service.is_some() {
+        return writeln!(out, "Note: {}  [{id}]", fmt::from_fn(|f| clause(snapshot, reason, f)));
+    }
     if is_notice {
         return writeln!(out, "Note: {}  [{id}]", reason.trouble.meaning());
     }

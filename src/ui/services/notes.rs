@@ -294,8 +294,7 @@ fn repair(row: &Row<'_>, node: NodeId, emit: Emit<'_>) -> fmt::Result {
         return emit(format_args!("{on} is about to get its devices for a repair."));
     }
     emit(format_args!(
-        "in repair: only {on} can write to its devices. `service start {name}` or `service stop {name}` ends the \
-         repair."
+        "in repair: its devices accept writes on {on}. `service start {name}` or `service stop {name}` ends the repair."
     ))
 }
 

@@ -200,9 +200,9 @@ fn of_repair(progress: Progress, row: &Row<'_>, node: NodeId, out: &mut dyn Writ
     match progress {
         Done => writeln!(
             out,
-            "Service {name} is in repair on {on}. Nothing is mounted, and only that node can write to the devices: run \
-             fsck or LVM commands there.\nAfterwards run `service start {name}`, or `service stop {name}` to keep the \
-             service stopped."
+            "Service {name} is in repair on {on}. Nothing is mounted, and the devices accept writes there. Run fsck \
+             or LVM commands on that node.\nAfterwards run `service start {name}`, or `service stop {name}` to keep \
+             the service stopped."
         )?,
         Waiting => writeln!(out, "Waiting until {on} can write to the devices of {name}.")?,
         Failed => {

@@ -104,7 +104,8 @@ pub fn refusal(
             let node = snapshot.name(node);
             writeln!(
                 out,
-                "a disk has failed on {node}, whose last writes may still arrive. Repair {name} there, or run `node fence {node}` first."
+                "a disk has failed on {node}, whose last writes may still arrive. Repair {name} there, or run \
+                 `node fence {node}` first."
             )
         }
         ServiceRefused::Tainted(node) => {

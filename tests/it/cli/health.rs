@@ -4,6 +4,7 @@ use std::fs;
 
 use quorate::api::{Client, Reply, State as Progress};
 use quorate::base::directives::Verb;
+use quorate::base::guards::{Flaws, FstabLine};
 use quorate::base::service::{Obstacle, OnStuck, State};
 use quorate::base::{Account, Incarnation, NodeFailure, Text};
 use quorate::cluster::requests::{Departure, DepartureReason, Impediment};
@@ -268,6 +269,39 @@ fn a_service_that_an_operator_has_stopped_is_no_reason() {
     let (mut world, mut onsets) = (World::new(), Onsets::NONE);
     world.agreed(Verb::Stop, None).is(1, State::Stopped);
     assert_eq!([0, 86_400_000].map(|now_ms| look(&world, &mut onsets, now_ms)), ["ok", "ok"]);
+    world.in_repair(2);
+    assert_eq!([86_400_001, 172_800_000].map(|now_ms| look(&world, &mut onsets, now_ms)), ["ok", "ok"]);
+}
+
+#[test]
+fn a_flaw_of_the_guards_names_its_service_and_the_way_out() {
+    let (well, line) = (Flaws::default(), |fails_boot| Some(FstabLine { number: 7, fails_boot }));
+    let cases = [
+        (Flaws { is_unguarded: true, ..well }, "unguarded", ["ok", "critical"]),
+        (Flaws { fstab: line(true), ..well }, "fstab-fails-boot", ["degraded", "degraded"]),
+        (Flaws { fstab: line(false), ..well }, "fstab-line", ["ok", "ok"]),
+        (Flaws { hides_files: true, ..well }, "hidden-files", ["ok", "ok"]),
+    ];
+    let mut screens = String::new();
+    for (flaws, kind, want) in cases {
+        World::new().with_snapshot(|snapshot| {
+            let (mut agent, mut onsets) = (*snapshot.agent, Onsets::NONE);
+            agent.gaps.guards[0] = flaws;
+            let verdicts = [0, 5_000].map(|now_ms| {
+                onsets.update(&facts(&Snapshot { agent: &agent, ..*snapshot }), now_ms);
+                agent.lasting = onsets.lasting();
+                state(&facts(&Snapshot { agent: &agent, ..*snapshot }), &agent.lasting).verdict()
+            });
+            assert_eq!(verdicts, want, "{kind}");
+            for line in ["status", &format!("explain {kind}")] {
+                let mut text = String::new();
+                answer::answer(line, &Snapshot { agent: &agent, ..*snapshot }, &mut text).unwrap();
+                screens += &format!("> {line}\n{}", text.split_once('\n').unwrap().1);
+            }
+        });
+    }
+    fits(&screens);
+    golden("guards.txt", &screens);
 }
 
 #[test]

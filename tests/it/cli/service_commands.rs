@@ -132,6 +132,48 @@ fn an_operator_uses_every_command() {
 }
 
 #[test]
+fn a_repair_belongs_to_one_node_until_a_start_or_a_stop() {
+    let mut operator = Operator::new("service-repair");
+    let mut web = std::mem::take(&mut operator.0.cluster.services).iter().next().unwrap();
+    let writer = Resource { exclusive: Some(true), ..web.resources.iter().next().unwrap() };
+    web.resources = Resources::of(&[writer]).unwrap();
+    assert!(operator.0.cluster.services.push(&web));
+    operator.0.write_config("config", &operator.0.cluster);
+    let _agents = operator.0.start_all();
+    operator.types("wait --service web", 0, "is running").types("service repair web", 1, "`service stop web` first");
+    operator.types("service stop web -y", 0, "is stopped");
+    let starts = operator.reads("starts");
+
+    operator.types("service repair web --dry-run", 0, "my-vm1 will be able to write").types("services", 0, "stopped -");
+    operator.types("service repair web", 0, "Service web is in repair on my-vm1.");
+    operator.types("service repair web my-vm1", 0, "is in repair on my-vm1.").types("services", 0, "web repair my-vm1");
+    operator.types("service repair web my-vm2", 1, "web is in repair on my-vm1. Work there");
+    operator.types("leave -y", 1, "web is in repair on this node").types("leave -y --now", 1, "is in repair");
+    operator.types("check", 0, "service web is in repair");
+    let without = Cluster { version: 2, services: Services::NONE, ..operator.0.cluster.clone() };
+    let apply = format!("config apply {}", operator.0.write_config("next", &without));
+    operator.types(&apply, 2, "Service web will be removed. The repair of service web will end");
+    operator.types("node drain -y", 1, "Service web is in repair on my-vm1.");
+    operator.types("service stop web -y", 0, "Service web is stopped.");
+
+    // A drained node is a good place for a repair.
+    operator.types("service repair web", 0, "is in repair on my-vm1.").types("service stop web -y", 0, "is stopped");
+    operator.types("node undrain", 0, "").types("service repair web my-vm2", 0, "is in repair on my-vm2.");
+    assert_eq!(operator.reads("starts"), starts, "a repair starts nothing");
+    operator.types("service start web", 0, "Service web is running on");
+
+    for node in 1..=3 {
+        let end = "The repair of service web on my-vm2 has ended.".to_owned();
+        wait_until("the end is logged", || operator.0.events(node).contains(&end));
+        let events = operator.0.events(node).join("\n");
+        assert!(events.contains("agreed on `service repair web my-vm2`"), "{events}");
+        assert!(events.contains("The repair of service web on my-vm2 begins."), "{events}");
+        assert!(!events.contains("ALARM") && !events.contains("found active"), "{events}");
+        assert_eq!(events.matches("Service web is stopped on").count(), 1, "{events}");
+    }
+}
+
+#[test]
 fn a_drain_that_costs_a_service_is_taken_back() {
     let operator = Operator::new("drain-taken-back");
     let _agents = operator.0.start_all();
@@ -334,6 +376,7 @@ fn own_commands(operator: &Operator) {
     operator.types("service thaw web", 0, "is running on my-vm2.");
     operator.types("service stop web -y", 0, "Service web is stopped. There is no quorum disk").finds_it_on(&[]);
     operator.waits_for_hook("service-stopped web my-vm2");
+    operator.types("service repair web", 1, "web has no volume group and no file system");
     operator.types("service start web", 0, "is running on my-vm1.").finds_it_on(&[1]);
     operator
         .types("drain -y", 0, "runs no service. Service web is running on my-vm2. There is no quorum")

@@ -54,6 +54,7 @@ unit = "postgresql.service"
 "#;
 
 const BUSY: Failure = Failure { resource: 0, operation: Operation::Stop, fault: Fault::Busy };
+const WRITTEN: Failure = Failure { fault: Fault::Written, ..BUSY };
 pub const REFUSED: Failure = Failure { resource: 0, operation: Operation::Start, fault: Fault::MountRefused };
 pub const CRASHED: Failure = Failure { resource: 1, operation: Operation::Check, fault: Fault::NotRunning };
 pub const UNANSWERED: Failure = Failure { fault: Fault::TimedOut, ..CRASHED };
@@ -125,6 +126,19 @@ impl World {
     pub fn stuck(&mut self, on_stuck: OnStuck) -> &mut World {
         *self.report(1) = ServiceReport { state: State::Stuck, failure: Some(BUSY), on_stuck, ..*self.report(1) };
         self
+    }
+
+    /// The service is stopped, and this node has its devices.
+    pub fn in_repair(&mut self, id: u8) -> &mut World {
+        let finding = Some(Finding { resource: 0, exclusive: true, confirmed: true, in_order: false });
+        self.is(1, State::Stopped).agreed(Verb::Stop, Some(id));
+        *self.report(id) = ServiceReport { state: State::Found, has_writer: true, finding, ..*self.report(id) };
+        self
+    }
+
+    /// The stop on node 1 waits for a program.
+    fn written(&mut self) -> &mut World {
+        self.stuck(OnStuck::Ask).and(|w| (w.report(1).failure, w.report(1).has_writer) = (Some(WRITTEN), true))
     }
 
     fn outdated(&mut self) -> &mut World {
@@ -212,6 +226,7 @@ fn every_situation_is_explained() {
                 "service stop wbe",
                 "service move web 9",
                 "service move web 4",
+                "service repair web",
             ],
         ),
         (
@@ -262,7 +277,53 @@ fn every_situation_is_explained() {
         ),
         ("a member still probes", |w| w.is(1, State::Stopped).is(4, State::Unknown), &[]),
         ("moved", |w| w.agreed(Verb::Move, Some(1)), &[]),
-        ("stopped", |w| w.is(1, State::Stopped).agreed(Verb::Stop, None), &[]),
+        (
+            "stopped",
+            |w| w.is(1, State::Stopped).agreed(Verb::Stop, None),
+            &["may service repair web", "may service repair web 2", "service repair web 4"],
+        ),
+        ("stopped, and a node has left", |w| w.owner_evicted().agreed(Verb::Stop, None), &["service repair web 2"]),
+        (
+            "stopped after a disk fault",
+            |w| w.is(1, State::Stopped).agreed(Verb::Stop, None).and(|w| w.report(1).tainted = true),
+            &["service repair web 2", "may service repair web"],
+        ),
+        ("still stopping", |w| w.is(1, State::Stopping).agreed(Verb::Stop, None), &["service repair web 2"]),
+        (
+            "a repair begins",
+            |w| w.in_repair(2).and(|w| w.report(2).awaits_check = true),
+            &["progress service repair web 2"],
+        ),
+        (
+            "in repair",
+            |w| w.in_repair(1),
+            &[
+                "progress service repair web",
+                "service repair web 2",
+                "may service stop web",
+                "may service start web 1",
+                "may drain",
+                "leave",
+                "clustat -s web",
+            ],
+        ),
+        (
+            "in repair after a conflict",
+            |w| w.agreed(Verb::Conflict, Some(1)).in_repair(1),
+            &["progress service repair web"],
+        ),
+        (
+            "a repair has not got the devices",
+            |w| w.agreed(Verb::Stop, Some(1)).unable(1, Failure { fault: Fault::NoDevice, ..REFUSED }),
+            &["progress service repair web"],
+        ),
+        (
+            "the end of a repair waits for a writer",
+            |w| w.in_repair(1).agreed(Verb::Start, None).written(),
+            &["progress service start web", "leave"],
+        ),
+        ("a stop waits for a writer", |w| w.agreed(Verb::Stop, None).written(), &[]),
+        ("a start has met a writer", |w| w.unable(2, Failure { fault: Fault::Written, ..REFUSED }), &[]),
         (
             "frozen",
             |w| w.agreed(Verb::Freeze, None),
@@ -360,8 +421,18 @@ fn a_command_is_done_only_when_all_members_have_reached_its_goal() {
     fn draining(world: &mut World) -> &mut World {
         world.agreed(Verb::Drain, Some(1))
     }
+    let repair = "service repair web";
     let (stop, start, go) = ("service stop web", "service start web", "service move web");
     let cases: &[(&str, Edit, Progress)] = &[
+        (repair, |w| w.in_repair(1), Done),
+        (repair, |w| w.in_repair(1).and(|w| w.report(1).awaits_check = true), Waiting),
+        (repair, |w| w.in_repair(1).and(|w| w.reports[4].as_mut().unwrap().view.sequence -= 1), Waiting),
+        (repair, |w| w.in_repair(1).is(2, State::Found), Failed),
+        (repair, |w| w.in_repair(2), Failed),
+        // An agent of 0.2.0 takes the request for a stop.
+        (repair, |w| w.agreed(Verb::Stop, Some(1)).is(1, State::Stopped), Failed),
+        // The cluster has agreed on a repair, and not on this stop.
+        (stop, |w| w.in_repair(1), Failed),
         (stop, stopped, Done),
         (stop, |w| w.and(|w| w.pending = Some(request(Verb::Stop, None))), Waiting),
         (stop, |w| stopped(w).and(|w| w.status.stage = Stage::Committed), Waiting),
@@ -462,10 +533,13 @@ fn events_name_the_service_and_alarms_reach_the_hooks() {
     for state in [State::Found, State::Starting, State::Running, State::Stopping, State::Stuck, State::Stopped] {
         world.log(ServiceEvent::State(web, node(2), state));
     }
-    for failure in [BUSY, REFUSED, CRASHED, MISSING] {
+    for state in [State::Found, State::Stopping, State::Stuck, State::Stopped] {
+        world.log(ServiceEvent::Repair(web, node(2), state));
+    }
+    for failure in [BUSY, WRITTEN, REFUSED, CRASHED, MISSING] {
         world.log(ServiceEvent::Failed(web, node(2), failure));
     }
-    for verb in [Verb::Move, Verb::Drain, Verb::Reset, Verb::Conflict] {
+    for verb in [Verb::Move, Verb::Stop, Verb::Drain, Verb::Reset, Verb::Conflict] {
         world.agreed(verb, Some(2));
     }
     world.log(ServiceEvent::GaveUp(web, 5_000)).log(ServiceEvent::NotDone(request(Verb::Stop, None)));
@@ -491,12 +565,19 @@ fn a_console_completes_names_and_asks_only_before_interruptions() {
     World::new().with_snapshot(|snapshot| {
         let mut session = Session::new(snapshot);
         session.type_in(
-            b"service fr\t\t\rundrain\rservice stop web\rno\rdrain\r\rservice m\tw\t\t2\ryes\rclusvcadm -R \t\ryes\r",
+            b"service fr\t\t\rundrain\rservice stop web\rno\rdrain\r\rservice m\tw\t\t2\ryes\rclusvcadm -R \t\ryes\r\
+              service rep\t\t\t3\r",
         );
         let done = session.asked.iter().filter(|query| matches!(query, Query::Do(_))).map(Query::to_string);
         assert_eq!(
             done.collect::<Vec<_>>(),
-            ["service freeze web", "undrain", "service move web my-vm2", "service restart web"]
+            [
+                "service freeze web",
+                "undrain",
+                "service move web my-vm2",
+                "service restart web",
+                "service repair web my-vm3"
+            ]
         );
     });
 }
