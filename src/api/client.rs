@@ -1,6 +1,7 @@
 //! Asks an agent, and decodes its answers.
 
 use std::fmt::Display;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
@@ -8,7 +9,7 @@ use serde::de::DeserializeOwned;
 use super::exit::{Exit, Failure};
 use super::reply::{Reply, State};
 use super::report::Report;
-use super::socket::{DEADLINE, exchange};
+use super::socket::{DEADLINE, NAME, exchange, path};
 
 /// The way to one agent. Each request has a connection of its own.
 ///
@@ -28,6 +29,11 @@ impl<'a> Client<'a> {
     /// Sets the deadline for each answer.
     pub const fn within(self, deadline: Duration) -> Client<'a> {
         Client { deadline, ..self }
+    }
+
+    /// The path of the agent's socket.
+    pub fn socket(self) -> PathBuf {
+        path(self.socket.unwrap_or(NAME))
     }
 
     /// Sends a line that could be typed on a console. Returns the exit code of that command, and its output.

@@ -10,13 +10,14 @@ use super::disk::pr;
 use super::term::finish;
 use super::{fstab, setup};
 use crate::api::report::{Nodes, Services};
-use crate::api::{Client, Exit, Failure};
+use crate::api::{Client, Exit, Failure, socket};
 use crate::base::ClusterId;
 use crate::config::blob;
 use crate::config::mount::uses_dlm;
 use crate::drv::mount::{self, Report, Wanted};
 use crate::drv::os::{clock, process, program};
 use crate::resource;
+use crate::resource::guard::{client, keeper, wishes};
 use crate::resource::unit::{self, Unit};
 use crate::ui::query::SocketQuery;
 
@@ -32,8 +33,9 @@ pub struct ChildCommand {
     /// which succeeds if fencing covers the device; `has-no-keys` DEVICE, which exits with 1 if the disk has
     /// registrations; `names` nodes or services, for the shells' completion; `guard-units` CONFIG DIRECTORY and
     /// `mount-units` DIRECTORY, for systemd's generator; `before-mount` DIRECTORY and `before-gfs2-mount` DEVICE
-    /// DIRECTORY OPTIONS, which prints the options, for the helpers of mount(8); `unprotect-mount-points`, for the
-    /// package's removal; `forget-mounts`, and `own-keys` or `clear-keys` DEVICE CLUSTER-ID, for the end of a node or a
+    /// DIRECTORY OPTIONS, which prints the options, for the helpers of mount(8); `guard-devices` DIRECTORY, which
+    /// serves the agent; `guard-new-devices`, for udev; `unprotect-mount-points` and `lift-guards`, for the package's
+    /// removal; `forget-mounts`, and `own-keys` or `clear-keys` DEVICE CLUSTER-ID, for the end of a node or a
     /// cluster; or `initiator` and `ports`, which get their commands from `check-disk` and `setup`
     #[argh(positional, greedy)]
     pub args: Vec<String>,
@@ -79,6 +81,11 @@ impl ChildCommand {
             ["unprotect-mount-points"] => {
                 return exit_of("make the mount points writable again", fstab::unprotect_mount_points());
             }
+            ["guard-devices", directory] => return exit_of("guard the devices", keeper::serve(directory.as_ref())),
+            ["guard-new-devices"] => {
+                return exit_of("guard the new devices", client::announce_devices(&socket::path(socket::NAME)));
+            }
+            ["lift-guards"] => return exit_of("make the devices of services writable again", lift_guards()),
             ["ports", ref arguments @ ..] => return setup::serve_ports(arguments),
             ["has-no-keys", device] => return pr::has_no_keys(device.as_ref()),
             [task @ ("own-keys" | "clear-keys"), device, cluster] if let Ok(id) = cluster.parse() => {
@@ -96,6 +103,10 @@ impl ChildCommand {
 
 fn exit_of(task: &str, result: io::Result<()>) -> Exit {
     finish("quorate", result.map(|()| Exit::Ok).map_err(|error| (Exit::No, format!("cannot {task}: {error}"))))
+}
+
+fn lift_guards() -> io::Result<()> {
+    keeper::clear_all(&client::directory_of(&socket::path(socket::NAME)), wishes::RECORDS.as_ref())
 }
 
 /// Does fencing cover this device?

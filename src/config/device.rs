@@ -124,7 +124,7 @@ pub(super) fn overlap(one: &str, other: &str) -> bool {
 }
 
 /// Is it a logical volume of this volume group, judging by its name?
-pub(super) fn is_in_group(device: &str, group: &str) -> bool {
+pub fn is_in_group(device: &str, group: &str) -> bool {
     volume(device).is_some_and(|(own, _)| own == group)
 }
 

@@ -398,6 +398,15 @@ pub fn drop_block_cache(device: BorrowedFd<'_>) -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
+/// BLKROSET: makes a block device refuse writes, or accept them again.
+pub fn set_read_only(device: BorrowedFd<'_>, is_read_only: bool) -> io::Result<()> {
+    let flag = libc::c_int::from(is_read_only);
+    // JUSTIFICATION: rustix has no wrapper; the number is _IO(0x12, 93) of linux/fs.h.
+    // SAFETY: the kernel reads one int, which outlives the call.
+    let result = unsafe { libc::ioctl(device.as_raw_fd(), 0x125d, &raw const flag) };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
 /// FITHAW: undoes fsfreeze(8) for the file system of this file. False if it was not frozen.
 pub fn thaw(file: BorrowedFd<'_>) -> bool {
     // JUSTIFICATION: rustix has no wrapper; the number is _IOWR('X', 120, int) of linux/fs.h.

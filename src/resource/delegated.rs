@@ -46,7 +46,7 @@ impl DelegatedMount<'_> {
     /// The device for whose safety this resource answers. A mount of NFS has none, nor has a bind mount or a further
     /// subvolume of an earlier resource's file system.
     fn device(&self, cx: &Context<'_>) -> Option<PathBuf> {
-        let path = device::held(cx).or_else(|| device::find(&path_of_source(self.source)))?;
+        let path = device::held(cx).or_else(|| device::find(&device::path_of_source(self.source)))?;
         let is_of_others = device::is_foreign(&path, cx) || mounts_of(&path).iter().any(|it| it.is_accounted_for(cx));
         (!is_of_others).then_some(path)
     }
@@ -55,8 +55,8 @@ impl DelegatedMount<'_> {
     fn kept_device(&self, cx: &Context<'_>) -> Option<PathBuf> {
         let path = self.device(cx)?;
         let was_mounted =
-            device::held(cx).is_some() || !mounts_of(&path).is_empty() || mount::is_mounted_out_of_sight(&path);
-        (was_mounted && !mount::is_free(&path)).then_some(path)
+            device::held(cx).is_some() || !mounts_of(&path).is_empty() || mount::is_mounted_out_of_sight(&path, cx);
+        (was_mounted && !mount::is_free(&path, cx)).then_some(path)
     }
 
     /// Rule V7: calls `look` with the places that know of failed writes, if the device is mounted for writing.
@@ -74,9 +74,6 @@ impl DelegatedMount<'_> {
 
 impl Resource for DelegatedMount<'_> {
     fn probe(&self, cx: &Context<'_>) -> Result<Outcome, Fault> {
-        if let Some(path) = self.device(cx).filter(|path| mounts_of(path).is_empty()) {
-            mount::require_no_writer_and_flush(&path, cx)?;
-        }
         let Some(path) = self.kept_device(cx) else { return self.mounter.probe(cx) };
         // The name of a device may vanish while it is mounted.
         device::hold(&path, cx);
@@ -91,7 +88,7 @@ impl Resource for DelegatedMount<'_> {
         if let Some(path) = self.device(cx).filter(|path| mounts_of(path).is_empty()) {
             mount::require_no_writer(&path, cx)?;
             if let Some(superblock) = Superblock::read(&path)
-                && mount::is_free(&path)
+                && mount::is_free(&path, cx)
             {
                 mount::require_kept_journal(&superblock, &path, self.source, cx)?;
             }
@@ -146,42 +143,4 @@ fn mounts_of(path: &Path) -> Vec<Mounted> {
         })
     });
     found
-}
-
-/// udev's link for a source that names a label or a UUID. Any other source is returned as it is.
-pub fn path_of_source(source: &str) -> String {
-    const TAGS: [(&str, &str); 6] = [
-        ("UUID=", "uuid"),
-        ("-U", "uuid"),
-        ("LABEL=", "label"),
-        ("-L", "label"),
-        ("PARTUUID=", "partuuid"),
-        ("PARTLABEL=", "partlabel"),
-    ];
-    for (tag, directory) in TAGS {
-        if let Some(value) = source.strip_prefix(tag) {
-            let value = value.trim_matches([' ', '"', '\'']).replace(' ', "\\x20").replace('/', "\\x2f");
-            return format!("/dev/disk/by-{directory}/{value}");
-        }
-    }
-    source.into()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::path_of_source;
-
-    #[test]
-    fn labels_and_uuids_lead_to_the_links_of_udev() {
-        for (source, path) in [
-            ("/dev/vg/www", "/dev/vg/www"),
-            ("UUID=\"1-2\"", "/dev/disk/by-uuid/1-2"),
-            ("-U 1-2", "/dev/disk/by-uuid/1-2"),
-            ("-Lwww", "/dev/disk/by-label/www"),
-            ("LABEL=my data", "/dev/disk/by-label/my\\x20data"),
-            ("PARTLABEL=data", "/dev/disk/by-partlabel/data"),
-        ] {
-            assert_eq!(path_of_source(source), path);
-        }
-    }
 }

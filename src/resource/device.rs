@@ -16,6 +16,25 @@ pub fn find(name: &str) -> Option<PathBuf> {
     fs::canonicalize(boot::resolve_device(name).ok()??).ok().filter(|path| number(path).is_some())
 }
 
+/// udev's link for a source that names a label or a UUID. Any other source is returned as it is.
+pub fn path_of_source(source: &str) -> String {
+    const TAGS: [(&str, &str); 6] = [
+        ("UUID=", "uuid"),
+        ("-U", "uuid"),
+        ("LABEL=", "label"),
+        ("-L", "label"),
+        ("PARTUUID=", "partuuid"),
+        ("PARTLABEL=", "partlabel"),
+    ];
+    for (tag, directory) in TAGS {
+        if let Some(value) = source.strip_prefix(tag) {
+            let value = value.trim_matches([' ', '"', '\'']).replace(' ', "\\x20").replace('/', "\\x2f");
+            return format!("/dev/disk/by-{directory}/{value}");
+        }
+    }
+    source.into()
+}
+
 /// `major:minor` of a block device.
 pub fn number(path: &Path) -> Option<String> {
     let device = fs::metadata(path).ok().filter(|file| file.file_type().is_block_device())?.rdev();
@@ -69,6 +88,16 @@ pub fn path_of(DeviceId { number, inode }: DeviceId) -> Option<PathBuf> {
     (fs::metadata(&dir).ok()?.ino() == inode).then_some(Path::new("/dev").join(dir.file_name()?))
 }
 
+/// True if the kernel has removed the device. Without sysfs nothing is known.
+pub fn is_gone(id: DeviceId) -> bool {
+    path_of(id).is_none() && Path::new("/sys/dev").exists()
+}
+
+/// True if an open has failed because the disk is offline or gone, so that nothing can write to it either.
+pub fn is_unreachable(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENXIO | libc::ENODEV | libc::ENOMEDIUM))
+}
+
 /// True if the kernel has removed the device that the resource holds, or all disks below it.
 pub fn has_lost(cx: &Context<'_>) -> bool {
     let is_gone =
@@ -105,10 +134,15 @@ pub fn touches_disk(path: &Path, name: &str) -> bool {
     disks(path).iter().any(|disk| data.contains(disk))
 }
 
-/// Fails unless the device is entirely on `[[data]]` disks that the service may use.
-pub fn require_fenced(path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
+/// True if the device is entirely on `[[data]]` disks that the service may use.
+pub fn is_fenced(path: &Path, cx: &Context<'_>) -> bool {
     let own: Vec<_> = cx.task.disks.iter().filter_map(|index| cx.task.data.get(index)).collect();
-    if cx.task.emulated || is_on_data_disks(path, &own) {
+    cx.task.emulated || is_on_data_disks(path, &own)
+}
+
+/// Fails unless the device `is_fenced`.
+pub fn require_fenced(path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
+    if is_fenced(path, cx) {
         return Ok(());
     }
     if is_on_data_disks(path, &cx.task.data) {
@@ -151,6 +185,20 @@ fn are_apart(below: &[PathBuf], data: &[Vec<PathBuf>]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn labels_and_uuids_lead_to_the_links_of_udev() {
+        for (source, path) in [
+            ("/dev/vg/www", "/dev/vg/www"),
+            ("UUID=\"1-2\"", "/dev/disk/by-uuid/1-2"),
+            ("-U 1-2", "/dev/disk/by-uuid/1-2"),
+            ("-Lwww", "/dev/disk/by-label/www"),
+            ("LABEL=my data", "/dev/disk/by-label/my\\x20data"),
+            ("PARTLABEL=data", "/dev/disk/by-partlabel/data"),
+        ] {
+            assert_eq!(path_of_source(source), path);
+        }
+    }
 
     #[test]
     fn the_second_path_of_one_data_disk_does_not_stand_in_for_a_missing_one() {

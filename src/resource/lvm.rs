@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::context::{Context, Resource};
 use super::device;
 use crate::base::service::{Fault, Outcome};
-use crate::drv::disk::scan;
+use crate::drv::disk::{scan, wwid};
 
 /// A volume group, by its name.
 pub struct Group<'a>(pub &'a str);
@@ -165,6 +165,14 @@ pub fn place_of(device: &str, cx: &Context<'_>) -> Option<Place> {
         let number = |text: &str| text.parse::<u64>().ok();
         let start = number(first_at)? + number(extent)? * number(extent_bytes)?;
         Some(Place { disk: device::find(disk)?, start, size_bytes: number(size)? })
+    })
+}
+
+/// True if the device is a volume of this group, or is stacked on one.
+pub fn is_on_group(path: &Path, group: &str) -> bool {
+    scan::units(path).iter().any(|unit| {
+        let read = |file| wwid::attribute(unit, file).unwrap_or_default();
+        read("dm/uuid").starts_with("LVM-") && is_in_group(&read("dm/name"), group)
     })
 }
 

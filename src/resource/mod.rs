@@ -13,6 +13,7 @@ mod device;
 mod endpoint;
 mod ext4;
 mod file_system;
+pub mod guard;
 pub mod immutable;
 mod io_errors;
 mod lvm;
@@ -21,6 +22,7 @@ mod mount;
 mod mount_point;
 pub mod ocf;
 mod packages;
+mod parts;
 pub mod port;
 mod program;
 pub mod required;
@@ -35,6 +37,7 @@ use rustix::fs::Mode;
 use rustix::net::RecvFlags;
 use rustix::stdio::stdin;
 
+use crate::base::guards::Guarding;
 use crate::base::service::{Fault, Operation, Outcome};
 use crate::config::service::Kind;
 use crate::drv::os::process;
@@ -87,19 +90,27 @@ fn operate_mounter(mounter: &dyn Resource, source: Option<&str>, cx: &Context<'_
     }
 }
 
+fn start(resource: &dyn Resource, cx: &Context<'_>) -> Result<(), Fault> {
+    guard::release(cx)?;
+    if cx.task.guarding == Guarding::ReleaseForRepair {
+        // Rule X6: the file systems of a group can be reached only while it is active.
+        return if matches!(cx.task.kind, Kind::Lvm(_)) { resource.start(cx) } else { Ok(()) };
+    }
+    resource.start(cx)?;
+    check::await_pass(resource, cx)
+}
+
 fn operate(resource: &dyn Resource, cx: &Context<'_>) {
     let result = match cx.task.operation {
-        Operation::Probe => match resource.probe(cx) {
-            Ok(Outcome::Found) if cx.task.exclusive && !mount::is_other_mount(&cx.task.kind) => {
-                Ok(Outcome::FoundExclusive)
-            }
+        Operation::Probe => match guard::verify(|| resource.probe(cx), cx) {
+            Ok(Outcome::Found) if cx.task.exclusive && !mount::is_other_mount(cx) => Ok(Outcome::FoundExclusive),
             Ok(Outcome::Done) => match resource.foresee(cx).and_then(|()| check::foresee(cx)) {
                 Ok(()) => Ok(Outcome::Done),
                 Err(fault) => Ok(Outcome::Warning(fault)),
             },
             result => result,
         },
-        Operation::Start => match resource.start(cx).and_then(|()| check::await_pass(resource, cx)) {
+        Operation::Start => match start(resource, cx) {
             Ok(()) => Ok(Outcome::Done),
             // systemd cancels and refuses starts, also those of a script. Rule V7 must still learn of an I/O error.
             Err(fault) if !Outcome::Failed(fault).is_io_error() && unit::is_shutting_down(cx) => Err(Fault::Shutdown),
@@ -118,7 +129,10 @@ fn operate(resource: &dyn Resource, cx: &Context<'_>) {
             // A stop that succeeds clears the memory.
             cx.remember(|memory| memory.resists_stops = true);
             mount::thaw_earlier(cx);
-            resource.stop(cx).map(|()| if cx.memory().io_error { Outcome::DoneAfterIoError } else { Outcome::Done })
+            resource
+                .stop(cx)
+                .and_then(|()| guard::restore(cx))
+                .map(|()| if cx.memory().io_error { Outcome::DoneAfterIoError } else { Outcome::Done })
         }
     };
     // From the report on, a daemon may depend on this process.

@@ -1,6 +1,6 @@
 //! A file system that one node mounts at a time.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Seek, SeekFrom};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
@@ -15,10 +15,10 @@ use super::ext4::Superblock;
 use super::io_errors::{self, Witness};
 use super::mmp::Mmp;
 use super::task::DiskWork;
-use super::{device, file_system, lvm, mount_point, users};
-use crate::base::service::{Fault, Outcome};
-use crate::config::service::Kind;
-use crate::drv::mount::{self, MountTable, fstab};
+use super::{device, file_system, guard, lvm, mount_point, parts, users};
+use crate::base::service::{Fault, Operation, Outcome};
+use crate::drv::disk::sg::SgDisk;
+use crate::drv::mount::{self, MountTable};
 use crate::drv::os::kmsg::Kmsg;
 use crate::drv::sys;
 
@@ -28,6 +28,9 @@ const SETTLE_MS: u64 = 2_000;
 const GRACE_MS: u64 = 2_000;
 /// The time in which a small process ends after SIGKILL.
 const EXIT: Duration = Duration::from_millis(2);
+
+/// The time that a disk has to say whether it is write-protected.
+const ASK_DISK_MS: u32 = crate::drv::disk::sg::AGENT_TIMEOUT_MS;
 
 /// See `Kind::Mount`.
 pub struct Mount<'a> {
@@ -156,7 +159,7 @@ impl Mount<'_> {
         if !self.is_writable() {
             return Ok(());
         }
-        if device::is_read_only(path) {
+        if is_write_protected(path, cx) {
             return Err(cx.cannot("write to", self.device, Errno::ROFS.into()));
         }
         if kind.starts_with("ext") && Superblock::read(path).is_some_and(|superblock| !superblock.has_journal()) {
@@ -176,6 +179,7 @@ impl Mount<'_> {
 
     fn require_place(&self, path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
         device::require_fenced(path, cx)?;
+        parts::require_fenced(path, self.options, cx)?;
         match mount::mounted(self.directory) {
             Ok(Some(kind)) => {
                 Err(cx.fault(Fault::Busy, format_args!("another {kind} is mounted on {}", self.directory)))
@@ -195,7 +199,9 @@ impl Mount<'_> {
     /// Checks that nothing is in the way of mounting the device, and returns the type of its file system.
     fn inspect(&self, path: &Path, cx: &Context<'_>) -> Result<&str, Fault> {
         self.require_place(path, cx)?;
-        let file = device::open_exclusively(path).map_err(|error| cx.cannot("open", self.device, error))?;
+        let is_guarded = cx.task.operation == Operation::Probe && guard::is_up(path, cx);
+        let file = if is_guarded { File::open(path) } else { device::open_exclusively(path) };
+        let file = file.map_err(|error| cx.cannot("open", self.device, error))?;
         file_system::identify(&file, self.device, self.file_system, cx)
     }
 
@@ -333,7 +339,7 @@ impl Mount<'_> {
         loop {
             self.unmount_all(&mounts, signal, cx);
             mounts = self.mounts(cx)?;
-            if mounts.is_empty() && is_free(&path) {
+            if mounts.is_empty() && is_free(&path, cx) {
                 return Ok(());
             }
             if let (Some(signal), Some(number), []) = (signal, device::number(&path), &mounts[..]) {
@@ -364,12 +370,6 @@ impl Mount<'_> {
 
 impl Resource for Mount<'_> {
     fn probe(&self, cx: &Context<'_>) -> Result<Outcome, Fault> {
-        if mounts_at_boot(&fs::read_to_string(fstab::FILE).unwrap_or_default(), self.device, self.directory) {
-            cx.note(format_args!(
-                "/etc/fstab has a line for {}, and `mount -a` would destroy it; add noauto",
-                self.directory
-            ));
-        }
         let found = |path: &Path| {
             device::hold(path, cx);
             Ok(Outcome::Found)
@@ -380,11 +380,9 @@ impl Resource for Mount<'_> {
         match self.path(cx) {
             None if cx.task.dependent => Ok(Outcome::Done),
             None => Err(Fault::NoDevice),
-            // The writer comes first, because that answer needs no working disk.
-            Some(path) => match require_no_writer_and_flush(&path, cx).map(|()| self.inspect(&path, cx))? {
-                Err(_) if device::held(cx).is_some() && !is_free(&path) => Ok(Outcome::Found),
-                Err(Fault::Busy) if is_mounted_out_of_sight(&path) => found(&path),
-                // An errno could also be that of a probe that has never run, and would not end the finding of a writer.
+            Some(path) => match self.inspect(&path, cx) {
+                Err(_) if device::held(cx).is_some() && !is_free(&path, cx) => Ok(Outcome::Found),
+                Err(Fault::Busy) if is_mounted_out_of_sight(&path, cx) => found(&path),
                 Err(Fault::Errno(errno)) if matches!(errno.into(), libc::EIO | libc::ENXIO) => Err(Fault::Io),
                 result => result.map(|_| Outcome::Done),
             },
@@ -415,11 +413,11 @@ impl Resource for Mount<'_> {
             self.adopt(&mounted, &root, cx);
             return Ok(());
         }
-        if let Some(path) = device::held(cx).filter(|path| cx.memory().started && is_mounted_out_of_sight(path)) {
+        if let Some(path) = device::held(cx).filter(|path| cx.memory().started && is_mounted_out_of_sight(path, cx)) {
             return self.mount_again(&path, cx);
         }
         let is_ready =
-            || device::find(self.device).is_some_and(|path| is_free(&path) && users::writer_of(&path).is_none());
+            || device::find(self.device).is_some_and(|path| is_free(&path, cx) && users::writer_of(&[path]).is_none());
         while !is_ready() && cx.elapsed_ms() < SETTLE_MS && cx.may_retry() {}
         let path = device::find(self.device).ok_or(Fault::NoDevice)?;
         require_no_writer(&path, cx)?;
@@ -514,41 +512,33 @@ pub fn thaw_earlier(cx: &Context<'_>) {
 
 /// True for the agent Filesystem if its device is known to be unused. Its `monitor` says "running" for any mount on its
 /// directory, which is no conflict.
-pub fn is_other_mount(kind: &Kind) -> bool {
-    kind.file_system_parameter("device").is_some_and(|device| device.starts_with("/dev/") && is_free(Path::new(device)))
+pub fn is_other_mount(cx: &Context<'_>) -> bool {
+    let device = cx.task.kind.file_system_parameter("device");
+    device.is_some_and(|device| device.starts_with("/dev/") && is_free(Path::new(device), cx))
 }
 
 /// True if no file system of this kernel can write to the device. A successful umount(2) does not prove that.
-pub fn is_free(path: &Path) -> bool {
+pub fn is_free(path: &Path, cx: &Context<'_>) -> bool {
     // The kernel tests the claim before it asks the driver, which refuses a disk that is offline or gone.
-    let is_gone = |error| {
-        matches!(Errno::from_io_error(&error), Some(Errno::NOENT | Errno::NXIO | Errno::NODEV | Errno::NOMEDIUM))
-    };
-    device::open_exclusively(path).map_or_else(is_gone, |_| true)
+    guard::is_up(path, cx)
+        || device::open_exclusively(path).map_or_else(|error| device::is_unreachable(&error), |_| true)
 }
 
-/// Rule V4: fails if a program has the device open for writing. One that only reads is no danger to another node.
+/// Under the flag of its guard, only the disk can tell.
+fn is_write_protected(path: &Path, cx: &Context<'_>) -> bool {
+    if guard::has_flag(path, cx) {
+        return SgDisk::open(path).is_ok_and(|disk| disk.is_write_protected(ASK_DISK_MS) == Some(true));
+    }
+    device::is_read_only(path)
+}
+
+/// Fails if a program has the device open for writing, as fsck has.
 pub fn require_no_writer(path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
-    let Some(name) = users::writer_of(path) else { return Ok(()) };
+    let Some((name, _)) = users::writer_of(&[path.into()]) else { return Ok(()) };
     if device::is_foreign(path, cx) {
         return Ok(());
     }
     Err(cx.fault(Fault::Written, format_args!("{name} has {} open for writing", path.display())))
-}
-
-/// Rule V4, for a probe: like `require_no_writer`, and then waits until the writes of programs that have ended are on
-/// the disk. dd leaves them in the cache. Only the last close writes them back, and the agent keeps its disks open.
-pub fn require_no_writer_and_flush(path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
-    require_no_writer(path, cx)?;
-    // On a mounted device this would sync a whole file system, which the probe reports in any case.
-    if device::held(cx).is_some() || device::is_foreign(path, cx) || is_mounted_out_of_sight(path) {
-        return Ok(());
-    }
-    // Unlike fsync(2), this needs no answer from the disk if nothing is cached. A write that fails is not repeated.
-    if let Ok(device) = File::open(path) {
-        let _ = cx.on_disk(DiskWork::WriteBack, || sys::drop_block_cache(device.as_fd()));
-    }
-    Ok(())
 }
 
 /// Refuses an ext3 or ext4 whose mount would erase a journal that still has synced files.
@@ -561,35 +551,12 @@ pub fn require_kept_journal(superblock: &Superblock, path: &Path, name: &str, cx
 }
 
 /// True if the device is mounted in another mount namespace, or still in use after `umount -l`.
-pub fn is_mounted_out_of_sight(path: &Path) -> bool {
+pub fn is_mounted_out_of_sight(path: &Path, cx: &Context<'_>) -> bool {
     // Rule S9: any user can make the search through the namespaces take minutes, which must not delay a failover.
-    if is_free(path) {
+    if is_free(path, cx) {
         return false;
     }
     let is_listed = |dir: &&str| path.file_name().is_some_and(|name| Path::new(dir).join(name).exists());
     ["/sys/fs/ext4", "/sys/fs/xfs"].iter().any(is_listed)
         || device::number(path).is_some_and(|number| users::in_other_namespace(&number).is_some())
-}
-
-fn mounts_at_boot(text: &str, device: &str, directory: &str) -> bool {
-    fstab::lines(text)
-        .any(|line| line.is_automatic() && (line.device == device || line.directory == Path::new(directory)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::mounts_at_boot;
-
-    #[test]
-    fn a_line_of_fstab_needs_noauto() {
-        for (line, want) in [
-            ("UUID=1 /var/www/ ext4 defaults 0 2", true),
-            ("/dev/vg/www\t/mnt ext4 noauto_da_alloc", true),
-            ("/dev/vg/www /var/www ext4 noatime,noauto 0 0", false),
-            ("#/dev/vg/www /var/www ext4 defaults", false),
-            ("\n/dev/sda1 / ext4 defaults", false),
-        ] {
-            assert_eq!(mounts_at_boot(line, "/dev/vg/www", "/var/www"), want, "{line}");
-        }
-    }
 }

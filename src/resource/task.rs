@@ -5,6 +5,7 @@
 //! the lines for the event log, which the agent can read even if it has to kill the process.
 
 use std::os::fd::BorrowedFd;
+use std::path::PathBuf;
 
 use heapless::{String, Vec};
 use rustix::io::Errno;
@@ -20,8 +21,8 @@ use crate::config::service::{CheckCommand, Kind};
 
 /// Maximum length of the text that an operation leaves for the event log.
 pub const TEXT_BYTES_MAX: usize = 2048;
-/// No message is longer than an unpacked task.
-const MESSAGE_BYTES_MAX: usize = size_of::<Task>();
+/// No message is longer than an unpacked task with the path of its keeper.
+const MESSAGE_BYTES_MAX: usize = size_of::<Task>() + PATH_BYTES_MAX;
 
 /// One operation on one resource.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -50,6 +51,8 @@ pub struct Task {
     pub memory: Memory,
     /// What the operation does to the guards of the service.
     pub guarding: Guarding,
+    /// The directory of the keeper of the guards; `None` if the service has no devices.
+    pub keeper: Option<PathBuf>,
     /// See `Resource::check`.
     pub check: Option<CheckCommand>,
     /// See `Resource::trust_stop`.
@@ -137,7 +140,7 @@ pub enum DiskWork {
 }
 
 /// Identifies a block device until the machine boots.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DeviceId {
     /// Its `dev_t`, which a later device may get too.
     pub number: u64,

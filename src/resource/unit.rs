@@ -11,6 +11,7 @@ use super::context::{Context, Resource};
 use super::{packages, program};
 use crate::base::service::{Fault, Operation, Outcome};
 use crate::config::service::Kind;
+use crate::drv::os::program::PATH;
 
 /// Exists if systemd manages this machine (sd_booted(3)).
 const BOOTED: &str = "/run/systemd/system";
@@ -71,6 +72,27 @@ pub(crate) fn escape(directory: &str) -> String {
         }
     }
     name
+}
+
+/// The directory of a mount unit: the inverse of `escape`.
+pub(crate) fn directory_of(unit: &str) -> String {
+    let name = unit.trim_suffix(".mount").replace('-', "/");
+    let mut pieces = name.split("\\x");
+    let mut bytes = format!("/{}", pieces.next().unwrap_or_default().trim_start_matches('/')).into_bytes();
+    for (digits, rest) in pieces.filter_map(|piece| piece.split_at_checked(2)) {
+        bytes.extend(u8::from_str_radix(digits, 16));
+        bytes.extend(rest.bytes());
+    }
+    String::from_utf8_lossy_owned(bytes)
+}
+
+/// The source and the options of a mount unit; `None` if systemd does not know it, or does not run yet.
+pub(super) fn what_is_mounted_by(unit: &str) -> Option<(String, String)> {
+    let mut command = std::process::Command::new("systemctl");
+    command.env_clear().env("PATH", PATH).args(["--no-ask-password", "show", "--property=What,Options", "--", unit]);
+    let output = has_systemd().then(|| command.output())?.ok()?;
+    let shown = Properties(String::from_utf8_lossy_owned(output.stdout));
+    (!shown.get("What").is_empty()).then(|| (shown.get("What").into(), shown.get("Options").into()))
 }
 
 /// The units that must not start without this resource. A line of /etc/fstab makes two for a mount point, which even

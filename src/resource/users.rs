@@ -63,31 +63,32 @@ impl Process {
         has_path && (self.shares_namespace("mnt") || self.mount_of(number, Some(directory)).is_some())
     }
 
-    /// Does it run as root, as the owner of this file, or in its group?
-    fn may_open(&self, file: &fs::Metadata) -> bool {
+    /// Does it run as root, as the owner of one of these files, or in its group?
+    fn may_open(&self, files: &[fs::Metadata]) -> bool {
         let status = read(&self.1.join("status"));
         let has = |name: &str, id: u32| {
             let ids = status.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
             ids.split_ascii_whitespace().any(|it| it.parse() == Ok(id))
         };
-        has("Uid:", 0) || has("Uid:", file.uid()) || has("Gid:", file.gid()) || has("Groups:", file.gid())
+        let is_of =
+            |file: &fs::Metadata| has("Uid:", file.uid()) || has("Gid:", file.gid()) || has("Groups:", file.gid());
+        files.iter().any(|file| has("Uid:", 0) || is_of(file))
     }
 
-    /// Is this descriptor open for writing on the device with this number?
-    fn writes_to(&self, file: &fs::DirEntry, number: &str) -> bool {
+    /// The `major:minor` of the block device that this descriptor has open for writing.
+    fn written_by(&self, file: &fs::DirEntry) -> Option<String> {
         // The link has the permissions of the open file. Only links into /dev are followed, since other paths may hang.
-        let is_written = |link: &Path| {
-            fs::read_link(link).is_ok_and(|target| target.starts_with("/dev"))
-                && fs::symlink_metadata(link).is_ok_and(|link| !link.permissions().readonly())
-                && device::number(link).is_some_and(|it| it == number)
+        let written = |link: &Path| {
+            fs::read_link(link).ok().filter(|target| target.starts_with("/dev"))?;
+            fs::symlink_metadata(link).ok().filter(|link| !link.permissions().readonly())?;
+            device::number(link)
         };
-        if !is_written(&file.path()) {
-            return false;
-        }
+        let number = written(&file.path())?;
         // Rule S9: a user can swap the descriptor between these questions, but not a copy of it.
         match self.copy(file) {
-            Ok(copy) => is_written(Path::new(&mount_point::path_of(&copy))),
-            Err(errno) => !matches!(errno, Errno::BADF | Errno::SRCH),
+            Ok(copy) => written(Path::new(&mount_point::path_of(&copy))),
+            Err(Errno::BADF | Errno::SRCH) => None,
+            Err(_) => Some(number),
         }
     }
 
@@ -160,19 +161,18 @@ pub fn in_other_namespace(number: &str) -> Option<String> {
     Process::all().find(holds).map(|process| process.name())
 }
 
-/// A process that has this block device open for writing. The agent has, for its SCSI commands, and does not count.
-pub fn writer_of(device: &Path) -> Option<String> {
-    let wanted = device::number(device)?;
-    let writes = |process: &Process| {
-        let mut files = fs::read_dir(process.1.join("fd")).into_iter().flatten().flatten();
-        files.any(|file| process.writes_to(&file, &wanted))
-    };
+/// A process that has one of these block devices open for writing, and that device. The agent has, for its SCSI
+/// commands, and does not count.
+pub fn writer_of(devices: &[PathBuf]) -> Option<(String, PathBuf)> {
+    let nodes: Vec<_> = devices.iter().filter_map(|path| fs::metadata(path).ok()).collect();
+    let named = |number: String| devices.iter().find(|path| device::number(path).as_ref() == Some(&number));
     // Rule S9: a user's millions of descriptors must not delay a failover.
-    let node = fs::metadata(device).ok()?;
-    Process::all()
-        .filter(|process| Some(process.0) != getppid() && process.may_open(&node))
-        .find(writes)
-        .map(|process| process.name())
+    let mut suspects = Process::all().filter(|process| Some(process.0) != getppid() && process.may_open(&nodes));
+    suspects.find_map(|process| {
+        let mut files = fs::read_dir(process.1.join("fd")).into_iter().flatten().flatten();
+        let path = files.find_map(|file| named(process.written_by(&file)?))?;
+        Some((process.name(), path.clone()))
+    })
 }
 
 /// Describes what keeps a file system in use although its users were killed.

@@ -47,6 +47,8 @@ const FOR_RESOURCES: &[Need] = &[
     need("/usr/sbin/mke2fs", "e2fsprogs"),
     need("/sbin/mkfs.xfs", "xfsprogs"),
     need("/sbin/mkfs.btrfs", "btrfs-progs"),
+    need("/sbin/lvm", "lvm2"),
+    need("/usr/bin/pgrep", "procps"),
     need("/usr/bin/ip", "iproute2"),
     need("/usr/sbin/nft", "nftables"),
     need("/lib/systemd/system-generators/systemd-fstab-generator", "systemd"),

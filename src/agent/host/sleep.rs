@@ -15,8 +15,9 @@ use crate::agent::operator::consoles::CONSOLES_MAX;
 use crate::agent::operator::server;
 use crate::base::limits::{NETWORKS_MAX, SERVICES_MAX};
 
-/// The eventfd, the networks, the consoles, one operation of each service, and the agent's socket with its clients.
-const DESCRIPTORS_MAX: usize = 1 + NETWORKS_MAX + CONSOLES_MAX + SERVICES_MAX + server::DESCRIPTORS_MAX;
+/// The eventfd, the keeper of the guards, the networks, the consoles, one operation of each service, and the agent's
+/// socket with its clients.
+const DESCRIPTORS_MAX: usize = 2 + NETWORKS_MAX + CONSOLES_MAX + SERVICES_MAX + server::DESCRIPTORS_MAX;
 
 /// As a `Waker` it ends the present sleep, or the next one.
 pub struct Sleeper(OwnedFd);

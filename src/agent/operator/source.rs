@@ -8,6 +8,7 @@ use crate::agent::machine::Machine;
 use crate::agent::net::gossip::Gossip;
 use crate::agent::net::mismatches::Mismatches;
 use crate::agent::net::peers::Peers;
+use crate::agent::services::Guards;
 use crate::base::{ConfigStamp, Version};
 use crate::cluster::Node;
 use crate::cluster::leaving::Leaving;
@@ -42,6 +43,7 @@ pub struct Source<'a> {
     pub emulated: bool,
     pub root_disk_is_in_trouble: bool,
     pub gaps: Gaps,
+    pub guards: &'a Guards,
     pub started_ms: u64,
     pub started_cpu_ms: u64,
 }
@@ -59,6 +61,7 @@ impl Source<'_> {
     /// Makes a snapshot, which is too large to return.
     pub fn with_snapshot(&self, notes: Notes, use_snapshot: &mut dyn FnMut(&Snapshot<'_>)) {
         let Source { now_ms, node, machine, event_log, gossip, .. } = *self;
+        let overview = node.service_overview();
         let agent = AgentInfo {
             cluster: self.cluster,
             version: VERSION,
@@ -80,7 +83,7 @@ impl Source<'_> {
             lockspaces: &lockspace_info::gather(node, machine.lockspaces.as_ref()),
             plocks: self.plocks,
             services: ServiceInfo {
-                overview: node.service_overview(),
+                overview,
                 pending: node.pending_service_request(),
                 may_request: &|request| node.may_request(request),
                 busy_resource: &|service| node.busy_resource(service),
@@ -103,7 +106,7 @@ impl Source<'_> {
             emulated: self.emulated,
             is_init: process::is_init(),
             root_disk_is_in_trouble: self.root_disk_is_in_trouble,
-            gaps: self.gaps,
+            gaps: Gaps { guards: self.guards.flaws(overview.map_or(&[], |it| it.specs)), ..self.gaps },
             in_kernel_domain: process::is_in_kernel_domain(),
             has_watchdog: reset::has_watchdog(),
         };

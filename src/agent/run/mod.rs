@@ -8,7 +8,7 @@ mod serve;
 mod services;
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::Duration;
@@ -41,10 +41,11 @@ use super::operator::hooks::Hooks;
 use super::operator::server::Server;
 use super::operator::source::VERSION;
 use super::probes::Probes;
-use super::services::Resources;
+use super::services::{Guards, Resources};
 use super::storage::data_disks::DataDisks;
 use super::storage::devices;
 use super::storage::disks::start_qdisk;
+use super::storage::key_watch::KeyWatch;
 use super::workload::Workload;
 use crate::api::absence;
 use crate::base::trace::Ring;
@@ -62,6 +63,7 @@ use crate::drv::dlm::plock::Device;
 use crate::drv::net::udp::DATAGRAMS_PER_TURN;
 use crate::drv::os::{clock, process, program, reset, zone};
 use crate::heuristics::Note;
+use crate::resource::guard::wishes;
 use crate::scsi::PrError;
 use crate::ui::{AgentEvent, Pace};
 use crate::wire::{Message, Opened};
@@ -151,6 +153,8 @@ pub struct Agent {
     pause_until_ms: Option<u64>,
     /// The kernel's counters of writes were saved before this node said that it writes no more.
     has_counted_writes: bool,
+    /// Set once the node has left, if it has guards to lift.
+    key_watch: Option<KeyWatch>,
     /// When the node left the cluster.
     ended_ms: Option<u64>,
     emulated: bool,
@@ -186,7 +190,7 @@ impl Agent {
             devices::qdisk_opener(&cluster, &data_names, node, emulate.as_deref()).map(start_qdisk).transpose()?;
         let lockspaces = start_lockspaces(&cluster, node, emulate.is_some());
         let probes = Probes::start(cluster.qdisk.as_ref(), emulate.as_deref())?;
-        let directory = emulate.as_deref().unwrap_or(LOCAL_DIRECTORY).as_ref();
+        let directory: &Path = emulate.as_deref().unwrap_or(LOCAL_DIRECTORY).as_ref();
         let hooks = Hooks::start(&cluster, node, directory)?;
         let last_run = LastRun::start(directory, node)?;
         let failed_starts = FailedStarts::start(directory, node)?;
@@ -234,6 +238,9 @@ impl Agent {
             .as_ref()
             .map(|_| Device::open().inspect_err(|error| log::warn!("{error}; POSIX locks (fcntl) on GFS2 will hang")));
         let plocks = (!emulated).then(|| PlockThread::start(&cluster, node, nonce, device)).transpose()?;
+        let records =
+            if emulated { directory.join(format!("node{node}.mount-points")) } else { wishes::RECORDS.into() };
+        let guards = Guards::new(&socket, records, emulated);
         let mut agent = Agent {
             node: boxed(|| Node::new(Settings::from_cluster(&cluster), boot, now_ms)),
             actions: boxed(Actions::new),
@@ -246,7 +253,7 @@ impl Agent {
             reads: Reads::default(),
             misses_large_frames: false,
             uplink: UplinkTests::start()?,
-            resources: Resources::new(&cluster, node, emulated),
+            resources: Resources::new(&cluster, node, emulated, guards),
             host: Host::new(emulated, early::is_daemon()),
             system: System::Booting,
             root_disk: RootDisk::start(root_disk::PROGRAM)?,
@@ -272,6 +279,7 @@ impl Agent {
             shutdown: None,
             pause_until_ms: None,
             has_counted_writes: false,
+            key_watch: None,
             ended_ms: None,
             emulated,
             started_ms: now_ms,
@@ -284,6 +292,9 @@ impl Agent {
         if [Some(agent.cluster.key), agent.cluster.previous_key].contains(&Some(EXAMPLE_KEY)) {
             agent.event_log.note_example_key(now_ms);
         }
+        // Rule X3: the first step may lead to the registration of this node's key.
+        agent.guard_devices();
+        agent.resources.guards.await_first_round();
         // There are no results yet, so the score is low. A node that may be isolated must not claim the quorum disk.
         agent.step(Event::Score(agent.score));
         Ok(agent)
@@ -361,6 +372,9 @@ impl Agent {
             wake_ms = wake_ms.min(self.node.deadline_ms());
         }
         wake_ms = wake_ms.min(self.operator.deadline_ms(now_ms));
+        if let Some(watch) = &self.key_watch {
+            wake_ms = wake_ms.min(watch.due_ms);
+        }
         if self.read_after_ms > now_ms {
             wake_ms = wake_ms.min(self.read_after_ms);
         }
@@ -533,6 +547,7 @@ impl Agent {
         }
         for disk in self.machine.disks.indices().iter() {
             if let Some(done) = self.machine.disks.collect(disk) {
+                self.key_watch.iter_mut().for_each(|watch| watch.take(disk, &done));
                 if done.has_given_up_writes {
                     self.step(Event::WritesGivenUp(disk as u8));
                 }

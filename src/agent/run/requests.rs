@@ -21,7 +21,8 @@ impl Agent {
     /// True if the node has left and the process may exit.
     pub(super) fn may_exit(&self, now_ms: u64) -> bool {
         let has_written = !self.last_run.is_on_record() && !self.failed_starts.is_busy();
-        let is_done = self.operator.hooks.are_idle() && has_written;
+        let has_unguarded = self.key_watch.is_none() || self.resources.guards.have_ended();
+        let is_done = self.operator.hooks.are_idle() && has_written && has_unguarded;
         self.ended_ms
             .is_some_and(|ended_ms| now_ms >= ended_ms + HOOKS_MS_MAX || (is_done && now_ms >= ended_ms + ANSWER_MS))
     }
@@ -116,6 +117,7 @@ impl Agent {
         let _ = std::fs::write(&self.left_file, if self.node.all_leave() { absence::ALL_HAVE_LEFT } else { "" });
         // In a single-node cluster there is no peer to ask, and none to fence us.
         let end = if self.cluster.nodes.len() == 1 { End::Left } else { end };
+        self.watch_key(end);
         match obstacle {
             _ if self.shutdown.is_some() => log::info!("{end}; shutting down"),
             _ if process::is_init() => log::info!("{end}; reboot the machine to rejoin"),

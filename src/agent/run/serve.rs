@@ -136,6 +136,7 @@ impl Agent {
             emulated: self.emulated,
             root_disk_is_in_trouble: self.root_disk.is_in_trouble(now_ms),
             gaps: self.safeguards.gaps(),
+            guards: &self.resources.guards,
             started_ms: self.started_ms,
             started_cpu_ms: self.started_cpu_ms,
         };

@@ -2,9 +2,12 @@
 
 use super::Agent;
 use crate::agent::host::system::Host;
+use crate::agent::storage::key_watch::KeyWatch;
+use crate::base::{DiskSet, PrKey};
 use crate::cluster::event::{Event, System};
-use crate::cluster::leaving::Leaving;
+use crate::cluster::leaving::{End, Leaving};
 use crate::drv::os::clock;
+use crate::resource::guard::wishes::{Claims, Phase};
 
 impl Agent {
     /// Passes the results of operations to the core.
@@ -14,6 +17,33 @@ impl Agent {
         }
     }
 
+    /// Rule X8: the guards of a node that has left end with its key. They stay if the others have not agreed, since the
+    /// key may stay too.
+    pub(super) fn watch_key(&mut self, end: End) {
+        if end == End::Unanswered || self.resources.guards.have_ended() {
+            return;
+        }
+        let key = PrKey::new(self.cluster.id, self.node.id(), self.machine.incarnation);
+        // No member is left to remove the key, or to own a service. The next view fences this node first.
+        let is_last = self.node.all_leave() || self.cluster.nodes.len() == 1;
+        self.key_watch = Some(KeyWatch::new(key, if is_last { DiskSet::EMPTY } else { self.machine.disks.active() }));
+    }
+
+    /// Tells the keeper of the guards the state of this node.
+    pub(super) fn guard_devices(&mut self) {
+        let (now_ms, disks) = (clock::boottime_ms(), &self.machine.disks);
+        let claims = match self.host {
+            _ if disks.has_inherited_claims() => Claims::OfAgent,
+            Host::Down(_) => Claims::Dropped,
+            _ => Claims::Kept,
+        };
+        let has_left = self.key_watch.as_mut().is_some_and(|watch| watch.turn(now_ms, disks));
+        let phase = Phase { claims, is_up: matches!(self.host, Host::Up | Host::Down(_)), has_left };
+        // The withdrawal of an emulated disk claims nothing.
+        let withdrawn = if self.emulated { DiskSet::EMPTY } else { self.node.withdrawals().disks };
+        self.resources.guard(now_ms, &self.cluster, phase, withdrawn, |index| disks.infos()[index].device.to_string());
+    }
+
     /// Tells the core whether it may run services, and begins operations. Comes last in a turn, because every step may
     /// move the lease.
     pub(super) fn drive_resources(&mut self) {
@@ -21,6 +51,7 @@ impl Agent {
         if self.host == Host::Up {
             self.resources.system_is_up();
         }
+        self.guard_devices();
         if self.resources.is_empty() {
             return;
         }

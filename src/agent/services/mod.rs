@@ -3,6 +3,7 @@
 
 mod child;
 mod deadline;
+mod guards;
 mod runner;
 mod write_test;
 
@@ -19,10 +20,12 @@ use crate::cluster::event::{Action, Event};
 use crate::cluster::services::Supervised;
 use crate::config::service::{Kind, Required, Service};
 use crate::config::{Cluster, defaults};
+use crate::resource::guard::wishes::{Guarded, Phase};
 use crate::resource::required;
 use crate::resource::task::Task;
 use crate::resource::unit::{self, Unit};
 use deadline::Deadline;
+pub use guards::Guards;
 use runner::{Job, Runner};
 
 /// The resources of all services on this node.
@@ -38,13 +41,17 @@ pub struct Resources {
     reload_due: bool,
     /// quorate-services.service has started, so that a unit which is ordered before it can no longer delay it.
     has_booted: bool,
+    /// The guards of their devices.
+    pub guards: Guards,
+    /// What `guards` was last told; `None` if the definitions have changed since.
+    guarded_for: Option<(u32, DiskSet, Phase)>,
     /// See `Task::mounts_are_under_way`.
     pub mounts_are_under_way: bool,
 }
 
 impl Resources {
     /// Also guards the units, which in an initramfs happens before systemd could start them.
-    pub fn new(cluster: &Cluster, node: NodeId, emulated: bool) -> Box<Resources> {
+    pub fn new(cluster: &Cluster, node: NodeId, emulated: bool, guards: Guards) -> Box<Resources> {
         let (runners, services) = (Vec::with_capacity(SERVICES_MAX), Vec::with_capacity(SERVICES_MAX));
         let mut resources = Box::new(Resources {
             node,
@@ -53,6 +60,8 @@ impl Resources {
             services,
             reload_due: false,
             has_booted: false,
+            guards,
+            guarded_for: None,
             mounts_are_under_way: false,
         });
         cluster.services.iter().for_each(|service| resources.define(service));
@@ -68,13 +77,11 @@ impl Resources {
     pub fn follow<'a>(&mut self, all: impl Iterator<Item = Supervised<'a>> + Clone, cluster: &Cluster) {
         // Until this node is a member, the core supervises nothing.
         if all.clone().next().is_none() && !cluster.services.is_empty() {
-            return;
+            return self.follow_before_joining(cluster);
         }
         let is_wanted = |id| all.clone().any(|it| it.spec.id == id);
         while let Some(index) = self.runners.iter().position(|runner| !is_wanted(runner.service)) {
-            self.runners.swap_remove(index).abandon();
-            let (old, _) = self.services.swap_remove(index);
-            self.update_drop_ins(&old);
+            self.remove(index);
         }
         for supervised in all {
             let id = supervised.spec.id;
@@ -87,6 +94,25 @@ impl Resources {
             }
         }
         self.reload_systemd();
+    }
+
+    /// Rule X3: a node that was off takes a newer configuration before it registers, and must guard by that.
+    fn follow_before_joining(&mut self, cluster: &Cluster) {
+        if self.guarded_for.is_some_and(|(version, ..)| version == cluster.version) {
+            return;
+        }
+        while let Some(index) = self.runners.iter().position(|runner| cluster.services.get(runner.service).is_none()) {
+            self.remove(index);
+        }
+        cluster.services.iter().for_each(|service| self.define(service));
+        self.reload_systemd();
+    }
+
+    fn remove(&mut self, index: usize) {
+        self.guarded_for = None;
+        self.runners.swap_remove(index).abandon();
+        let (old, _) = self.services.swap_remove(index);
+        self.update_drop_ins(&old);
     }
 
     /// Orders the required units and mounts before quorate-services.service, so that they outlast the services at
@@ -110,6 +136,7 @@ impl Resources {
 
     /// Adds a service, or replaces the one with its name.
     fn define(&mut self, service: Service) {
+        self.guarded_for = None;
         let (index, entry) = (self.index(service.id()), (service.clone(), service.digest()));
         if let Some(index) = index {
             let (old, _) = std::mem::replace(&mut self.services[index], entry);
@@ -177,6 +204,29 @@ impl Resources {
         })
     }
 
+    /// Tells the keeper what to guard. This must precede `turn`. `withdrawn`: the disks that the agent has to claim,
+    /// whose names `name_of` gives.
+    pub fn guard(
+        &mut self,
+        now_ms: u64,
+        cluster: &Cluster,
+        phase: Phase,
+        withdrawn: DiskSet,
+        name_of: impl Fn(usize) -> String,
+    ) {
+        let wanted = Some((cluster.version, withdrawn, phase));
+        if std::mem::replace(&mut self.guarded_for, wanted) != wanted {
+            // A new service may wait for the room of one that is still stopping.
+            let newer = cluster.services.iter().filter(|service| self.index(service.id()).is_none());
+            let supervised = self.services.iter().filter_map(|(service, _)| Guarded::of(service));
+            let services = supervised.chain(newer.filter_map(|service| Guarded::of(&service))).collect();
+            let data = cluster.data.iter().map(|disk| disk.device.to_string()).collect();
+            self.guards.wish(services, data, withdrawn.iter().map(name_of).collect(), phase);
+        }
+        self.guards.release(self.runners.iter().filter(|runner| runner.is_released).map(|runner| runner.service));
+        self.guards.turn(now_ms);
+    }
+
     /// Passes the lease on, and begins the operation that has waited longest. One process per turn keeps turns short.
     /// `active`: the data disks that may be used.
     pub fn turn(&mut self, now_ms: u64, lease_ms: u64, shutting_down: bool, cluster: &Cluster, active: DiskSet) {
@@ -207,6 +257,7 @@ impl Resources {
                 mounts_are_under_way: self.mounts_are_under_way,
                 memory: runner.memories[job.resource],
                 guarding: job.guarding,
+                keeper: self.guards.directory_for(runner.service),
                 check: resource.check.clone(),
                 trust_stop: resource.trust_stop,
                 exclusive: resource.exclusive.unwrap_or_else(|| defaults::exclusive(&resource.kind)),
@@ -247,7 +298,7 @@ impl Resources {
 
     /// The conditions of poll(2) for the operations that run.
     pub fn descriptors(&self) -> impl Iterator<Item = PollFd<'_>> {
-        self.runners.iter().filter_map(Runner::descriptor)
+        self.runners.iter().filter_map(Runner::descriptor).chain(self.guards.descriptor())
     }
 }
 

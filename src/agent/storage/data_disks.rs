@@ -81,6 +81,11 @@ impl DataDisks {
         self.inherited.clear();
     }
 
+    /// True until `release`, if an earlier agent in this boot has left.
+    pub fn has_inherited_claims(&self) -> bool {
+        !self.inherited.is_empty()
+    }
+
     fn thread(&self, index: usize) -> Option<&PrThread> {
         self.threads.get(index)?.as_ref()?.1.as_ref()
     }

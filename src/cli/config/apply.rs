@@ -23,6 +23,7 @@ use crate::cli::term::{Wait, confirm, print_error, print_text};
 use crate::cluster::Settings;
 use crate::config::Cluster;
 use crate::config::change::{self, allowed};
+use crate::resource::guard::client;
 use crate::ui::messages::Count;
 use crate::ui::query::SocketQuery;
 
@@ -109,7 +110,11 @@ impl Apply {
                     return Err((Exit::Config, format!("{}: {why}", path.display())));
                 }
                 if running.data != cluster.data && !agent.report::<Status>()?.emulated {
+                    let _loan = client::borrow_claims(&agent.socket());
                     self.refuse_losses(&disks::mistakes(&running, cluster))?;
+                }
+                if let Some(why) = disks::overlap(cluster) {
+                    return Err((Exit::Config, format!("{}: {why}", path.display())));
                 }
                 services.extend(affected(&running, cluster, &present).map(|(name, _)| name));
                 lines = approvals(&running, cluster);

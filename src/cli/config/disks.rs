@@ -9,6 +9,7 @@ use crate::config::Cluster;
 use crate::disk::Signature;
 use crate::drv::disk::block::{Access, BlockFile};
 use crate::drv::disk::{claim, scan};
+use crate::resource::guard::{self, wishes::Guarded};
 
 /// A disk that does not show its contents within this time is probably being removed because it is dead.
 const READ_WITHIN: Duration = Duration::from_secs(5);
@@ -48,6 +49,15 @@ pub(super) fn mistakes(running: &Cluster, next: &Cluster) -> Vec<String> {
         }
     }
     mistakes
+}
+
+/// Rule X7: a sentence if two services have the same sectors on this machine. Their names cannot show that.
+pub(super) fn overlap(next: &Cluster) -> Option<String> {
+    let services: Vec<Guarded> = next.services.iter().filter_map(|service| Guarded::of(&service)).collect();
+    unless_it_hangs(move || {
+        let (device, [one, other]) = guard::overlap_between(&services)?;
+        Some(format!("the services {one} and {other} both have {}. Give each its own device.", device.display()))
+    })?
 }
 
 /// The result of work on a disk, unless that hangs.

@@ -10,6 +10,7 @@ use crate::api::report::Status;
 use crate::api::{Client, Exit, Failure, Reply, socket};
 use crate::cli::term::{self, Wait, finish, print_text};
 use crate::drv::disk::claim::{self, Claim};
+use crate::resource::guard::client;
 use crate::ui::query::{Query, SocketQuery};
 use crate::ui::request::{NodeName, Request, Word, pause_s};
 
@@ -271,6 +272,7 @@ fn word<const N: usize>(text: &str) -> Option<Word<N>> {
 
 /// Fails unless a new agent could join after this one has left. Until then the claims keep the data disks unused.
 fn prepare_restart(agent: Client<'_>, status: &Status) -> Result<Vec<Claim>, Failure> {
+    let _loan = client::borrow_claims(&agent.socket());
     let stays = |why| (Exit::No, format!("this node stays, because it could not join again without a reboot: {why}"));
     status.needs_reboot.clone().map_or(Ok(()), |why| Err(stays(why)))?;
     // Such a node has nothing to lose, and its agent may have the claims itself.

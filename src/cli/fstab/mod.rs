@@ -14,7 +14,8 @@ use crate::api::Failure;
 use crate::config::mount::{OCFS2, is_for_one_node, uses_dlm};
 use crate::drv::mount::fstab::{self, Line};
 use crate::drv::mount::gfs2;
-use crate::resource::{immutable, unit};
+use crate::resource::immutable::Records;
+use crate::resource::unit;
 
 /// The type for which mount(8) runs our helper. OCFS2's own helper needs corosync.
 const OUR_OCFS2: &str = "ocfs2.quorate";
@@ -38,7 +39,7 @@ pub fn before_mount(directory: &Path) -> bool {
         warn("have systemd read /etc/fstab", error);
     }
     let listed: Vec<&Path> = shared.iter().map(|line| line.directory.as_path()).collect();
-    if let Err(error) = immutable::unprotect_all_but(&listed) {
+    if let Err(error) = Records::of_shared().clear_all_but(&listed) {
         warn("make a former mount point writable", error);
     }
     let directory = as_in_mount_table(directory);
@@ -49,7 +50,7 @@ pub fn before_mount(directory: &Path) -> bool {
     for line in shared.iter().filter(|line| depends_on(line, &directory)) {
         // A directory inside a shared file system belongs to all nodes.
         let is_local = line.directory.ancestors().skip(1).all(|above| !listed.contains(&above));
-        if is_local && let Err(error) = immutable::protect(&line.directory) {
+        if is_local && let Err(error) = Records::of_shared().protect(&line.directory) {
             warn(&format!("keep files out of {} while it is not mounted", line.directory.display()), error);
         }
     }
@@ -67,7 +68,7 @@ pub fn before_gfs2_mount(device: &Path, directory: &Path, options: &str) -> Resu
 
 /// Undoes [`before_mount`], for the removal of the package.
 pub fn unprotect_mount_points() -> io::Result<()> {
-    immutable::unprotect_all_but(&[])
+    Records::of_shared().clear_all_but(&[])
 }
 
 /// Turns the shared lines of /etc/fstab into comments, and makes their directories writable again.

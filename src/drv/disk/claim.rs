@@ -68,7 +68,7 @@ fn map_of(wwid: &str) -> Option<PathBuf> {
     entries(DISKS.as_ref()).find(|dir| attribute(dir, "dm/uuid").is_some_and(is_it))
 }
 
-fn in_sysfs(device: &Path) -> io::Result<PathBuf> {
+pub(super) fn in_sysfs(device: &Path) -> io::Result<PathBuf> {
     let number = fs::metadata(device)?.rdev();
     fs::canonicalize(format!("/sys/dev/block/{}:{}", rustix::fs::major(number), rustix::fs::minor(number)))
 }
@@ -78,7 +78,7 @@ fn node(dir: &Path) -> PathBuf {
 }
 
 /// The partitions of a multipath map are mapped devices, which hold it for good.
-fn is_mapped_partition(dir: &Path) -> bool {
+pub(super) fn is_mapped_partition(dir: &Path) -> bool {
     attribute(dir, "dm/uuid").is_some_and(|uuid| uuid.starts_with("part"))
 }
 
@@ -152,16 +152,28 @@ fn claim_part(device: &Path) -> Result<Vec<File>, String> {
     if let Some(pid) = writer(&numbers) {
         return Err(format!("process {pid} has it open for writing"));
     }
-    if let Some(user) = loop_device_on(&numbers) {
-        return Err(format!("{} is active on it", user.display()));
+    if let Some(user) = loop_devices_on(&numbers).first() {
+        return Err(format!("{} is active on it", node(user).display()));
     }
     for path in nodes {
         File::open(path).and_then(|file| sys::drop_block_cache(file.as_fd())).map_err(failed)?;
     }
-    match attribute(&dir, "inflight").as_deref().and_then(|counts| counts.split_ascii_whitespace().nth(1)) {
-        None | Some("0") => Ok(files),
-        Some(_) => Err("a write to it has not returned".into()),
-    }
+    if has_writes_in_flight(device) { Err("a write to it has not returned".into()) } else { Ok(files) }
+}
+
+/// True if the kernel has sent writes to this device that have not returned.
+pub fn has_writes_in_flight(device: &Path) -> bool {
+    let counts = in_sysfs(device).ok().and_then(|dir| attribute(&dir, "inflight"));
+    counts.is_some_and(|counts| counts.split_ascii_whitespace().nth(1).is_some_and(|writes| writes != "0"))
+}
+
+/// A loop device that could write to one of these devices, and that device.
+pub fn writing_loop_device(devices: &[PathBuf]) -> Option<(String, PathBuf)> {
+    devices.iter().find_map(|device| {
+        let writes = |dir: &PathBuf| attribute(dir, "ro").as_deref() == Some("0");
+        let dir = loop_devices_on(number_of(device).as_slice()).into_iter().find(writes)?;
+        Some((node(&dir).display().to_string(), device.clone()))
+    })
 }
 
 /// The `dev_t` of a block device.
@@ -183,12 +195,12 @@ fn writer(numbers: &[u64]) -> Option<String> {
     Some(found.file_name()?.to_string_lossy().into())
 }
 
-/// A loop device that has one of these as its file. It is no holder of it, and does not claim it.
-fn loop_device_on(numbers: &[u64]) -> Option<PathBuf> {
+/// The directories of the loop devices that have one of these as their file. They are no holders, and claim nothing.
+fn loop_devices_on(numbers: &[u64]) -> Vec<PathBuf> {
     let _turn = lock_listing();
     let is_it =
         |file: String| file.starts_with("/dev/") && number_of(file.as_ref()).is_some_and(|it| numbers.contains(&it));
-    entries(DISKS.as_ref()).find(|dir| attribute(dir, "loop/backing_file").is_some_and(is_it)).map(|dir| node(&dir))
+    entries(DISKS.as_ref()).filter(|dir| attribute(dir, "loop/backing_file").is_some_and(is_it)).collect()
 }
 
 /// Removes all SCSI paths with this unique WWID from the kernel, and fails the I/O that they or their map have queued.
@@ -332,7 +344,10 @@ pub(crate) mod tests {
         assert!(container.is_ok() && claim(&device).unwrap_err().contains("open for writing"));
         drop(container);
         let (upper, _open) = loop_device_of(&device);
-        assert_eq!([loop_device_on(&[number]), loop_device_on(&[])], [Some(upper), None]);
+        assert_eq!(
+            [loop_devices_on(&[number]), loop_devices_on(&[])],
+            [vec![Path::new(DISKS).join(upper.file_name().unwrap())], vec![]]
+        );
         assert!(claim(&device).is_err());
     }
 

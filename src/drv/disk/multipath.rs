@@ -42,6 +42,17 @@ pub fn event_count() -> Option<String> {
     attribute(Path::new("/sys/kernel"), "uevent_seqnum")
 }
 
+/// True if a map may still come for the disk with this directory in sysfs. A claim on it would keep the map away.
+pub fn awaits_map(disk: &Path) -> bool {
+    let Some(number) = attribute(disk, "dev") else { return false };
+    let is_mark = |line: &str| ["E:DM_MULTIPATH_DEVICE_PATH=1", "E:DM_MULTIPATH_DEVICE_PATH=2"].contains(&line);
+    match fs::read_to_string(format!("/run/udev/data/b{number}")) {
+        Ok(record) => record.lines().any(is_mark),
+        // udev has not judged it yet.
+        Err(_) => attribute(disk, "device/wwid").is_some() && Path::new("/run/udev/control").exists(),
+    }
+}
+
 /// The WWID of the paths of a device that belongs to a map, or the reason why they cannot be managed.
 pub fn check_map(device: &Path) -> Result<String, String> {
     check_setup(Path::new("/"))?;

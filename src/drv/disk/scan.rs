@@ -24,6 +24,12 @@ pub fn disks() -> Vec<PathBuf> {
         .collect()
 }
 
+/// All block devices of this machine.
+pub fn all_devices() -> Vec<PathBuf> {
+    let text = fs::read_to_string("/proc/partitions").unwrap_or_default();
+    partitions(&text).map(|name| Path::new("/dev").join(name)).collect()
+}
+
 /// The files and block devices in a directory, sorted by name.
 pub fn dir(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     let is_disk = |path: &PathBuf| {

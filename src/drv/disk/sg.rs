@@ -81,6 +81,15 @@ impl SgDisk {
         Some(identity::names(&page[..done.transferred], wwid))
     }
 
+    /// Does the disk say that it is write-protected? `None` if it does not answer.
+    pub fn is_write_protected(&self, timeout_ms: u32) -> Option<bool> {
+        // MODE SENSE (6), for no more than its header. The third byte has the bit WP (SBC-4, 6.5.1).
+        let mut header = [0; 4];
+        let done =
+            sys::sg_io(self.file.as_fd(), &[0x1a, 0, 0x3f, 0, 4, 0], Transfer::In(&mut header), timeout_ms).ok()?;
+        (done.transferred > 2).then_some(header[2] & 0x80 != 0)
+    }
+
     /// Sends an operator request. Data are returned only for commands that the agent also uses.
     pub fn ask(&self, request: &Request, timeout_ms: u32) -> PrOutcome {
         if let Request::Pr(command) = request {

@@ -3,6 +3,7 @@
 
 mod agent;
 mod endpoints;
+mod guards;
 mod io_errors;
 mod mounts;
 mod rig;

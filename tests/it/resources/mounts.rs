@@ -603,25 +603,41 @@ fn the_agent_filesystem_finds_a_conflict_only_if_its_device_is_in_use() {
     });
 }
 
-/// As fsck does, with and without `-n`, and as dd does.
+/// As fsck does, and as dd does.
 #[test]
-fn a_probe_tells_a_writer_of_the_device_from_a_reader() {
+fn nothing_is_mounted_beside_a_writer_of_the_device() {
     isolated(|| {
         let (rig, disk) = formatted("");
         let agent = file_system_agent(&disk, "/mnt", "");
-        for (mode, is_writer) in [("O_RDONLY | O_EXCL", false), ("O_RDWR | O_EXCL", true), ("O_WRONLY", true)] {
+        for mode in ["O_RDWR | O_EXCL", "O_WRONLY"] {
             let open = format!("$^F = 9; sysopen(F, \"{}\", {mode}) or die; exec qw(sleep 600)", disk.path);
             let _program = Background::sleep(&format!("exec perl -MFcntl -e '{open}'"));
-            rig.expect(Probe, Failed(if is_writer { Written } else { Busy }));
-            agent.expect(Probe, if is_writer { Failed(Written) } else { Done });
-            if is_writer {
-                rig.expect(Start, Failed(Written));
-                agent.expect(Start, Failed(Written));
-            }
+            rig.expect(Start, Failed(Written));
+            agent.expect(Start, Failed(Written));
         }
         // This process stands for the agent, which opens its disks for writing.
         let _own = File::options().write(true).open(&disk.path).unwrap();
-        rig.expect(Probe, Done);
+        rig.expect(Start, Done);
+        rig.expect(Stop, Done);
+    });
+}
+
+#[test]
+fn all_devices_of_a_file_system_must_be_fenced() {
+    isolated(|| {
+        for format in [
+            "mkfs.btrfs -qf $first $second",
+            "mke2fs -qF -b 4096 -O journal_dev $second; mkfs.ext4 -qF -b 4096 -J device=$second $first",
+        ] {
+            sh("rm -f /run/first /run/second; truncate -s 200M /run/first /run/second");
+            let [first, second] = ["/run/first", "/run/second"].map(Disk::new);
+            sh(&format!("first={}; second={}; {format}", first.path, second.path));
+            let mut rig = mount_of(&first, "");
+            rig.expect(Probe, Failed(NotFenced));
+            rig.expect(Start, Failed(NotFenced));
+            rig.task.data.push(text(&second.path)).unwrap();
+            rig.expect(Probe, Done);
+        }
     });
 }
 

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::{Child, Command};
 use std::rc::Rc;
 
+use quorate::base::guards::Guarding;
 use quorate::base::service::{Operation, Outcome};
 use quorate::config::service::Kind;
 use quorate::drv::os::clock::boottime_ms;
@@ -164,7 +165,8 @@ impl Rig {
             limit_ms: 0,
             exclusive: false,
             is_forgotten: false,
-            guarding: quorate::base::guards::Guarding::Keep,
+            guarding: Guarding::Keep,
+            keeper: None,
             tests_writes: false,
             disks: quorate::base::DiskSet::ALL,
             lease_ms: boottime_ms() + u64::from(LONG_MS),

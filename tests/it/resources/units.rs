@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::os::fd::OwnedFd;
 use std::process::Command;
 
-use quorate::agent::services::Resources;
+use quorate::agent::services::{Guards, Resources};
 use quorate::base::service::Fault::{
     Busy, Errno, Exit, Inactive, Misconfigured, NoProcess, NotInstalled, NotRunning, Shutdown, Upgrading,
 };
@@ -432,9 +432,9 @@ fn the_units_of_the_configuration_have_a_drop_in() {
         let with_units = |units: [&str; 2]| service(&units.map(|unit| resource(Kind::Unit(text(unit)))));
         let lab = Lab::new("resources", 1, |cluster| configure(cluster, &with_units(["a.service", "b.service"])));
         let (guarded, node) = (|| ["a.service", "b.service", "c.service"].map(is_guarded), lab.cluster.nodes[0].id);
-        Resources::new(&lab.cluster, node, true);
+        Resources::new(&lab.cluster, node, true, no_guards());
         assert_eq!(guarded(), [false; 3], "an emulated node leaves the machine alone");
-        let mut resources = Resources::new(&lab.cluster, node, false);
+        let mut resources = Resources::new(&lab.cluster, node, false, no_guards());
         assert_eq!(guarded(), [true, true, false]);
         resources.follow(std::iter::empty(), &lab.cluster);
         assert_eq!(guarded(), [true, true, false], "a node that is no member supervises nothing, but guards all");
@@ -483,7 +483,7 @@ fn a_required_mount_is_ordered_before_the_services_only_after_the_boot() {
         let lab =
             Lab::new("resources", 1, |cluster| configure(cluster, &service(&[resource(Kind::Requires(required))])));
         let drop_in = || read("/run/systemd/system.control/storage.mount.d/50-quorate.conf");
-        let mut resources = Resources::new(&lab.cluster, lab.cluster.nodes[0].id, false);
+        let mut resources = Resources::new(&lab.cluster, lab.cluster.nodes[0].id, false, no_guards());
         assert_eq!(drop_in(), "");
         resources.system_is_up();
         assert!(drop_in().ends_with("[Unit]\nBefore=quorate-services.service"));
@@ -499,7 +499,7 @@ fn systemd_cannot_mount_the_file_system_of_a_service() {
             Kind::Agent { agent: text("heartbeat:Filesystem"), name: text(""), parameters: text("directory=/w") };
         let mut cluster = Lab::new("resources", 1, |_| ()).cluster.clone();
         configure(&mut cluster, &service(&[mount, agent].map(resource)));
-        Resources::new(&cluster, cluster.nodes[0].id, false);
+        Resources::new(&cluster, cluster.nodes[0].id, false, no_guards());
         // These names are those of `systemd-escape --path`.
         for unit in [r"\x2esrv-db\x2d1.0.mount", r"\x2esrv-db\x2d1.0.automount", "w.mount"] {
             assert!(
@@ -507,4 +507,9 @@ fn systemd_cannot_mount_the_file_system_of_a_service() {
             );
         }
     });
+}
+
+/// Guards that are never given a turn, and so start no keeper.
+fn no_guards() -> Guards {
+    Guards::new("/nonexistent/socket".as_ref(), "/nonexistent/records".into(), true)
 }

@@ -1,0 +1,61 @@
+//! Keeps writes out of a service's mount points while nothing is mounted on them. They would go to the root disk, where
+//! the service never sees them.
+
+use std::path::{Path, PathBuf};
+
+use super::wishes::{Guarded, Wishes};
+use crate::drv::mount::MountTable;
+use crate::resource::immutable::Records;
+use crate::resource::mount_point;
+
+/// On any other file system the flag may hold for other machines too, and an access may hang.
+const LOCAL: [&str; 10] = ["ext2", "ext3", "ext4", "xfs", "btrfs", "f2fs", "zfs", "overlay", "tmpfs", "rootfs"];
+
+fn all_of(wishes: &Wishes) -> Vec<PathBuf> {
+    let names = wishes.services.iter().flat_map(|service| &service.directories);
+    names.map(|name| mount_point::resolve(name).into()).collect()
+}
+
+/// Makes the bare mount points of a service immutable. True if one of them has files.
+pub fn protect(service: &Guarded, wishes: &Wishes) -> bool {
+    let (records, all) = (Records::of_services(&wishes.records), all_of(wishes));
+    let mut hides_files = false;
+    for directory in service.directories.iter().map(|name| PathBuf::from(mount_point::resolve(name))) {
+        let is_in_a_service = all.iter().any(|outer| *outer != directory && directory.starts_with(outer));
+        // A mistake in the configuration must not freeze the system.
+        let is_of_system =
+            ["/etc", "/usr/bin", "/var/lib/quorate"].iter().any(|it| Path::new(it).starts_with(&directory));
+        if is_in_a_service || is_of_system || !is_bare_and_local(&directory) {
+            continue;
+        }
+        // No start depends on this, and each round tries again.
+        let _ = mount_point::create(&directory);
+        let _ = records.protect(&directory);
+        hides_files |= has_files(&directory);
+    }
+    hides_files
+}
+
+/// Makes the mount points writable that no service has any more.
+pub fn clear_former(wishes: &Wishes) {
+    let kept = all_of(wishes);
+    let _ = Records::of_services(&wishes.records).clear_all_but(&kept.iter().map(PathBuf::as_path).collect::<Vec<_>>());
+}
+
+fn is_bare_and_local(directory: &Path) -> bool {
+    let (mut depth, mut is_it) = (0, false);
+    let _ = MountTable::open().and_then(|table| {
+        table.each(&mut |line| {
+            let outer = line.directory();
+            if directory.starts_with(&outer) && outer.components().count() >= depth {
+                depth = outer.components().count();
+                is_it = outer != directory && LOCAL.contains(&line.kind);
+            }
+        })
+    });
+    is_it
+}
+
+fn has_files(directory: &Path) -> bool {
+    std::fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_some())
+}

@@ -1,0 +1,414 @@
+//! The guards of an agent whose service has a loop device. A node on which the service is stopped stands for a standby.
+//! The names of the tests are those of the rules in docs/internals/protocol/guards.md.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::process::Command;
+
+use quorate::api::socket;
+use quorate::config::service::{Kind, Required, Resource, Service, Services};
+use quorate::resource::guard::client::announce_devices;
+
+use super::agent::{resource, service};
+use super::mounts::Disk;
+use super::rig::{Background, exists, isolated, read, sh, text};
+use crate::support::lab::Lab;
+use crate::support::process::{Agent, wait_for, wait_until};
+use crate::support::text::unwrapped;
+
+/// A cluster of one node.
+struct Node {
+    lab: Lab,
+    agent: Agent,
+}
+
+impl Node {
+    fn start(services: &[Service]) -> Node {
+        let lab = Lab::new("guards", 1, |cluster| {
+            cluster.services = Services::NONE;
+            assert!(services.iter().all(|service| cluster.services.push(service)));
+        });
+        Node { agent: lab.start(1), lab }
+    }
+
+    /// Its service `web` has run on /run/disk, and is stopped.
+    fn standby() -> Node {
+        let mut node = Node::start(&[service(&[mount("/run/disk", "/run/www")])]);
+        node.agent.wait_line("Service web is running");
+        node.run("service stop web --yes");
+        node
+    }
+
+    #[track_caller]
+    fn run(&self, command: &str) -> String {
+        let (code, out, err) = self.lab.quorate(1, &command.split(' ').collect::<Vec<_>>());
+        assert_eq!(code, Some(0), "{out}{err}");
+        unwrapped(&out)
+    }
+
+    #[track_caller]
+    fn fails(&self, command: &str) -> String {
+        let (code, out, err) = self.lab.quorate(1, &command.split(' ').collect::<Vec<_>>());
+        assert_ne!(code, Some(0), "{out}{err}");
+        unwrapped(&(out + &err))
+    }
+
+    fn wait_says(&self, command: &str, part: &str) {
+        wait_for(part, || {
+            let said = unwrapped(&self.lab.quorate(1, &[command]).1);
+            if said.contains(part) { Ok(()) } else { Err(said) }
+        });
+    }
+
+    fn keeper(&self) -> String {
+        let find = format!("pgrep --parent {} --full guard-devices || true", self.agent.child.id());
+        wait_for("a keeper", || Some(sh(&find)).filter(|pid| !pid.is_empty()).ok_or(()))
+    }
+
+    fn apply(&self, services: &[Service]) -> (Option<i32>, String, String) {
+        let mut next = self.lab.cluster.clone();
+        next.version += 1;
+        next.services = Services::NONE;
+        assert!(services.iter().all(|service| next.services.push(service)));
+        self.lab.quorate(1, &["config", "apply", "--yes", "--force", &self.lab.write_config("next", &next)])
+    }
+}
+
+/// A disk that is writable again when the test ends. The kernel keeps the flag for the next user of the loop device.
+struct Guarded(Disk);
+
+impl Guarded {
+    /// `format` gets the device as its last word. /run/NAME leads to it.
+    fn new(name: &str, format: &str) -> Guarded {
+        sh(&format!("truncate -s 300M /run/{name}.img"));
+        let disk = Disk::new(&format!("/run/{name}.img"));
+        sh(&format!("{format} {0} >/dev/null; ln -s {0} /run/{name}", disk.path));
+        Guarded(disk)
+    }
+
+    fn ext4() -> Guarded {
+        Guarded::new("disk", "mkfs.ext4 -q")
+    }
+
+    fn attribute(&self, name: &str) -> String {
+        read(&format!("/sys/block/{}/{name}", self.0.path.trim_start_matches("/dev/")))
+    }
+
+    fn has_flag(&self) -> bool {
+        self.attribute("ro") == "1"
+    }
+
+    fn has_claim(&self) -> bool {
+        File::options().read(true).custom_flags(libc::O_EXCL).open(&self.0.path).is_err()
+    }
+
+    fn is_guarded(&self) -> bool {
+        // In this order, so that the test's own claim does not get in the keeper's way.
+        self.has_flag() && self.has_claim()
+    }
+
+    fn sectors_written(&self) -> String {
+        self.attribute("stat").split_whitespace().nth(6).unwrap().into()
+    }
+}
+
+impl Drop for Guarded {
+    fn drop(&mut self) {
+        sh(&format!("blockdev --setrw {}", self.0.path));
+    }
+}
+
+fn mount(device: &str, directory: &str) -> Resource {
+    let (device, directory) = (text(device), text(directory));
+    resource(Kind::Mount { device, directory, file_system: text(""), options: text(""), remove: text("") })
+}
+
+fn succeeds(commands: &str) -> bool {
+    Command::new("sh").args(["-c", commands]).output().unwrap().status.success()
+}
+
+#[test]
+fn x1_all_physical_volumes_of_a_group_are_guarded_and_no_others() {
+    isolated(|| {
+        let lvm = "--config 'devices { use_devicesfile=0 } backup { backup=0 archive=0 }'";
+        let disks = ["first", "second", "other"].map(|name| Guarded::new(name, "true"));
+        let [first, second, other] = disks.each_ref().map(|disk| &disk.0.path);
+        sh(&format!("vgcreate {lvm} --metadatacopies 1 guards-vg {first}; vgcreate {lvm} guards-vg2 {other}"));
+        sh(&format!("vgextend {lvm} --pvmetadatacopies 0 guards-vg {second}"));
+        let mut node = Node::start(&[service(&[obstacle(), resource(Kind::Lvm(text("guards-vg")))])]);
+        node.agent.wait_line("gate");
+        assert_eq!(disks.each_ref().map(Guarded::is_guarded), [true, true, false]);
+        assert!(!succeeds(&format!("vgchange {lvm} --addtag mine guards-vg")));
+    });
+}
+
+/// Keeps a service from starting.
+fn obstacle() -> Resource {
+    resource(Kind::Requires(Required::Unit(text("absent.service"))))
+}
+
+#[test]
+fn x1_a_cluster_file_system_is_never_guarded() {
+    isolated(|| {
+        let disk = Guarded::new("disk", "true");
+        // The magic number and the type of GFS2's superblock.
+        sh(r"printf '\1\26\31\160\0\0\0\1' | dd of=/run/disk bs=64K seek=1 conv=fsync status=none");
+        let node = Node::start(&[service(&[mount("/run/disk", "/run/www")])]);
+        node.wait_says("services", "cannot run");
+        assert!(!disk.has_flag() && !disk.has_claim());
+    });
+}
+
+#[test]
+fn x1_an_external_journal_is_guarded() {
+    isolated(|| {
+        let journal = Guarded::new("journal", "mke2fs -q -b 4096 -O journal_dev");
+        let disk = Guarded::new("disk", &format!("mkfs.ext4 -q -b 4096 -J device={}", journal.0.path));
+        let _node = Node::standby();
+        assert!(disk.is_guarded() && journal.is_guarded());
+    });
+}
+
+#[test]
+fn x2_no_tool_writes_to_a_guarded_device() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        let _node = Node::standby();
+        let before = disk.sectors_written();
+        for tool in [
+            "mount /run/disk /mnt",
+            "mount -o ro /run/disk /mnt",
+            "e2fsck -fy /run/disk",
+            "mkfs.ext4 -F -F /run/disk",
+            "tune2fs -L mine /run/disk",
+            "dd if=/dev/zero of=/run/disk count=8 conv=fsync",
+            "blkdiscard -f /run/disk",
+        ] {
+            assert!(!succeeds(tool), "{tool}");
+        }
+        sh("e2fsck -fn /run/disk; blkid -p /run/disk; sync");
+        assert_eq!(disk.sectors_written(), before);
+    });
+}
+
+#[test]
+fn x2_a_mount_that_came_first_gets_no_flag_and_is_adopted() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        sh("mkdir /run/www; mount /run/disk /run/www");
+        let mut node = Node::start(&[service(&[mount("/run/disk", "/run/www")])]);
+        node.agent.wait_line("gate");
+        assert!(!disk.has_flag());
+        node.agent.wait_line("Service web is running");
+        sh("touch /run/www/file; sync");
+    });
+}
+
+#[test]
+fn x3_the_guard_is_up_before_the_agent_answers() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        let node = Node::start(&[service(&[obstacle(), mount("/run/disk", "/run/www")])]);
+        wait_until("the agent answers", || node.lab.quorate(1, &["status"]).0 != Some(3));
+        assert!(disk.is_guarded());
+    });
+}
+
+#[test]
+fn x3_a_guard_outlasts_its_keeper_its_flag_and_its_name() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        let node = Node::standby();
+        sh(&format!("rm /run/disk; kill -KILL {}", node.keeper()));
+        assert!(disk.has_flag());
+        wait_until("the claim is back", || disk.is_guarded());
+        sh(&format!("blockdev --setrw {}", disk.0.path));
+        wait_until("the flag is back", || disk.is_guarded());
+    });
+}
+
+#[test]
+fn x3_a_device_that_comes_late_is_guarded() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        sh("mv /run/disk /run/hidden");
+        let node = Node::start(&[service(&[mount("/run/disk", "/run/www")])]);
+        node.wait_says("services", "no such device");
+        node.run("service stop web --yes");
+        let awaited = format!("{}.guards/awaited", socket::path(&node.lab.socket(1)).display());
+        assert!(exists(&awaited) && !disk.has_flag());
+        sh("mv /run/hidden /run/disk");
+        announce_devices(&socket::path(&node.lab.socket(1))).unwrap();
+        assert!(disk.is_guarded() && !exists(&awaited));
+    });
+}
+
+#[test]
+fn x3_a_missing_guard_is_critical() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        let claim = File::options().read(true).custom_flags(libc::O_EXCL).open(&disk.0.path).unwrap();
+        let node = Node::start(&[service(&[obstacle(), mount("/run/disk", "/run/www")])]);
+        node.wait_says("check", "CRITICAL");
+        node.wait_says("status", "this node could write to a device of service web");
+        drop(claim);
+        wait_until("the guard is up", || disk.is_guarded());
+    });
+}
+
+#[test]
+fn x4_a_stop_ends_the_writes_of_a_program_on_the_owner() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        let mut node = Node::start(&[service(&[mount("/run/disk", "/run/www")])]);
+        node.agent.wait_line("Service web is running");
+        let mut program = File::options().write(true).open(&disk.0.path).unwrap();
+        program.write_all(b"left in the cache").unwrap();
+        node.run("service stop web --yes");
+        assert!(program.write_all(b"late").is_err());
+        assert!(fs::read("/run/disk.img").unwrap().starts_with(b"left in the cache\0"));
+    });
+}
+
+#[test]
+fn x5_a_program_that_waits_at_the_flag_fails_the_start() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        let node = Node::standby();
+        let program = Background::sleep("exec sleep 600 3<>/run/disk");
+        node.fails("service start web");
+        node.wait_says("events", "(sleep) has");
+        assert!(disk.is_guarded());
+        drop(program);
+        node.run("service start web");
+        sh("touch /run/www/file; sync");
+    });
+}
+
+#[test]
+fn x5_a_release_drops_what_the_standby_has_read() {
+    isolated(|| {
+        let _disk = Guarded::ext4();
+        let node = Node::standby();
+        let first_word = || sh("head -c 5 /run/disk | tr -d '\\0'");
+        assert_eq!(first_word(), "");
+        sh("printf owner | dd of=/run/disk.img conv=notrunc status=none");
+        // The keeper's own reads go past the cache, and a probe would drop it too.
+        assert_eq!(first_word(), "");
+        node.run("service repair web");
+        assert_eq!(first_word(), "owner");
+    });
+}
+
+#[test]
+fn x6_a_repair_ends_only_after_its_last_writer() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        let node = Node::standby();
+        node.run("service repair web");
+        sh("e2fsck -fy /run/disk; tune2fs -L mended /run/disk");
+        assert!(node.fails("leave --yes --now").contains("repair"));
+        let program = Background::sleep("exec sleep 600 3<>/run/disk");
+        node.fails("service start web --timeout 2");
+        assert!(!disk.has_flag() && !succeeds("mountpoint /run/www"));
+        drop(program);
+        wait_until("the service runs", || succeeds("mountpoint /run/www"));
+    });
+}
+
+#[test]
+fn x7_one_device_under_two_names_has_no_mount() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        sh("ln -s disk /run/alias");
+        let other = Service { name: text("db"), ..service(&[mount("/run/alias", "/run/db")]) };
+        let node = Node::start(&[service(&[mount("/run/disk", "/run/www")]), other]);
+        node.wait_says("events", "is also a device of service web");
+        node.wait_says("events", "is also a device of service db");
+        assert!(disk.is_guarded() && !succeeds("mountpoint /run/www || mountpoint /run/db"));
+    });
+}
+
+#[test]
+fn x7_a_second_name_is_refused_and_the_service_goes_on() {
+    isolated(|| {
+        let _disk = Guarded::ext4();
+        let web = service(&[mount("/run/disk", "/run/www")]);
+        let mut node = Node::start(std::slice::from_ref(&web));
+        node.agent.wait_line("Service web is running");
+        let both = [web, Service { name: text("db"), ..service(&[mount("/run/alias", "/run/db")]) }];
+        sh("ln -s disk /run/alias");
+        let (code, _, error) = node.apply(&both);
+        assert!(code != Some(0) && error.contains("both have"), "{error}");
+        sh("touch /run/www/file; sync");
+    });
+}
+
+#[test]
+fn x8_a_device_that_leaves_the_configuration_is_writable() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        let node = Node::standby();
+        let (code, _, error) = node.apply(&[]);
+        assert_eq!(code, Some(0), "{error}");
+        wait_until("the guard is gone", || !disk.has_flag() && !disk.has_claim());
+        wait_until("the mount point is writable", || succeeds("touch /run/www/file"));
+    });
+}
+
+#[test]
+fn x8_a_leave_lifts_our_flags_and_no_others() {
+    isolated(|| {
+        let (disk, locked) = (Guarded::ext4(), Guarded::new("locked", "mkfs.ext4 -q"));
+        sh("blockdev --setro /run/locked");
+        let mounts = [mount("/run/disk", "/run/www"), mount("/run/locked", "/run/locked.d")];
+        let mut node = Node::start(&[service(&[&[obstacle()], &mounts[..]].concat())]);
+        node.wait_says("services", "cannot run");
+        assert!(disk.is_guarded() && locked.is_guarded());
+        node.run("leave --yes --now");
+        node.agent.wait_end();
+        assert_eq!([disk.has_flag(), disk.has_claim(), locked.has_flag()], [false, false, true]);
+    });
+}
+
+#[test]
+fn x8_a_shutdown_drops_the_claim_and_keeps_the_flag() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        let node = Node::standby();
+        node.run("system down");
+        assert_eq!([disk.has_flag(), disk.has_claim()], [true, false]);
+    });
+}
+
+#[test]
+fn a_bare_mount_point_takes_no_writes() {
+    isolated(|| {
+        let _disk = Guarded::ext4();
+        sh(
+            "mkdir -p /run/www/html; echo old >/run/www/html/index; echo old >/run/outside; ln /run/outside /run/www/link",
+        );
+        let node = Node::standby();
+        for write in ["touch /run/www/new", "touch /run/www/html/new", "echo new >/run/www/html/index"] {
+            assert!(!succeeds(write), "{write}");
+        }
+        sh("echo new >/run/outside");
+        node.wait_says("status", "a mount point of service web has files on this node's root disk");
+        node.run("service start web");
+        sh("touch /run/www/new");
+    });
+}
+
+#[test]
+fn a_line_of_fstab_is_found_by_its_device() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        sh(&format!(
+            "printf '# none\\n{} /mnt ext4 defaults 0 2\\n' >/run/fstab; mount --bind /run/fstab /etc/fstab",
+            disk.0.path
+        ));
+        let node = Node::standby();
+        node.wait_says("check", "line 2 of /etc/fstab would fail the next boot");
+    });
+}
