@@ -263,9 +263,12 @@ fn x4_a_stop_ends_the_writes_of_a_program_on_the_owner() {
         let disk = Guarded::ext4();
         let mut node = Node::start(&[service(&[mount("/run/disk", "/run/www")])]);
         node.agent.wait_line("Service web is running");
+        node.run("service freeze web --yes");
+        // Some kernels let nobody open a mounted device for writing.
+        sh("umount /run/www");
         let mut program = File::options().write(true).open(&disk.0.path).unwrap();
         program.write_all(b"left in the cache").unwrap();
-        node.run("service stop web --yes");
+        node.run("system down");
         assert!(program.write_all(b"late").is_err());
         assert!(fs::read("/run/disk.img").unwrap().starts_with(b"left in the cache\0"));
     });
@@ -340,7 +343,7 @@ fn x7_a_second_name_is_refused_and_the_service_goes_on() {
         let both = [web, Service { name: text("db"), ..service(&[mount("/run/alias", "/run/db")]) }];
         sh("ln -s disk /run/alias");
         let (code, _, error) = node.apply(&both);
-        assert!(code != Some(0) && error.contains("both have"), "{error}");
+        assert!(code != Some(0) && unwrapped(&error).contains("both have"), "{error}");
         sh("touch /run/www/file; sync");
     });
 }
