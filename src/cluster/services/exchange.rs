@@ -320,14 +320,16 @@ impl Services {
         {
             self.departed_failures[service] = None;
         }
+        // Rule X6: a coordinator of 0.2.0 spares no node for a repair.
+        let has_writer = self.supervisor.instances.iter().any(Instance::has_writer);
         let Some(instance) = self.supervisor.instance(request.service) else { return Ok(()) };
         // This node may learn of the order late, when those that were to take over are gone.
         let resets = request.node == Some(cx.me) && cx.resettable.contains(cx.me);
         match request.verb {
-            Verb::Reset if resets && instance.state() == State::Stuck => {
+            Verb::Reset if resets && instance.state() == State::Stuck && (!has_writer || instance.is_forced()) => {
                 return Err(SelfFence::ServiceStuck(request.service));
             }
-            Verb::ResetAfterFault if resets && instance.is_tainted() => {
+            Verb::ResetAfterFault if resets && instance.is_tainted() && !has_writer => {
                 return Err(SelfFence::DiskFault(request.service));
             }
             Verb::Pin if request.node == Some(cx.me) => instance.call_off_stop(cx, effects),

@@ -4,7 +4,7 @@
 use super::spec::ServiceSpec;
 use crate::base::directives::{Directive, Flags, ServiceRequest, Verb};
 use crate::base::limits::{NODES_MAX, SERVICES_MAX};
-use crate::base::service::{Obstacle, OnStuck, Operation, Order, Plan, Record, ServiceReport, State};
+use crate::base::service::{Failure, Fault, Obstacle, OnStuck, Operation, Order, Plan, Record, ServiceReport, State};
 use crate::base::{NodeId, NodeSet, ServiceId, View};
 use crate::cluster::requests::Impediment;
 use crate::wire::ServicesReport;
@@ -255,6 +255,8 @@ impl Overview<'_> {
             Some(TaintedNotReset::NoHeir)
         } else if self.directive(service).flags.contains(Flags::FAULT_RESET_USED) {
             Some(TaintedNotReset::ResetUsed)
+        } else if self.report(service, node).has_writer {
+            Some(TaintedNotReset::Holds(self.specs[service].id))
         } else {
             self.lost_by_reset(service, node).map(TaintedNotReset::Holds)
         }
@@ -382,6 +384,16 @@ impl Overview<'_> {
         }
     }
 
+    /// Rule V4: a running service that is stopped beside an exclusive finding could not mount again.
+    fn check_sole_owner(&self, service: usize) -> Result<(), ServiceRefused> {
+        let runs = |node: &NodeId| self.report(service, *node).state == State::Running;
+        let owners = self.owners(service);
+        match owners.iter().find(|node| !runs(node)) {
+            Some(other) if owners.iter().any(|node| runs(&node)) => Err(ServiceRefused::Held(other)),
+            _ => Ok(()),
+        }
+    }
+
     /// Rule X6: a repair takes nothing from a client or from another repair.
     fn check_repair(&self, service: usize, node: NodeId) -> Result<(), ServiceRefused> {
         if self.specs[service].with_devices().is_empty() {
@@ -401,6 +413,9 @@ impl Overview<'_> {
             return Err(ServiceRefused::Tainted(tainted));
         }
         match self.report(service, node).obstacle {
+            Some(obstacle @ Obstacle::Failed(Failure { fault: Fault::RootDisk, .. })) => {
+                Err(ServiceRefused::Cannot(node, obstacle))
+            }
             // It may be the device that makes a start or a probe fail.
             None | Some(Obstacle::Failed(_) | Obstacle::StoppedHere | Obstacle::Probing) => Ok(()),
             Some(obstacle) => Err(ServiceRefused::Cannot(node, obstacle)),
@@ -429,6 +444,9 @@ impl Overview<'_> {
         let moves = request.verb == Verb::Move || (request.verb == Verb::Start && request.node.is_some());
         if let Some(node) = self.tainted(service).iter().find(|node| moves && request.node != Some(*node)) {
             return Err(ServiceRefused::Tainted(node));
+        }
+        if request.interrupts() {
+            self.check_sole_owner(service)?;
         }
         match (request.verb, request.node) {
             (Verb::Restart, _) => self.check_restart(service)?,

@@ -113,7 +113,7 @@ impl ServiceSpec {
 
     /// The resources that may have a guarded device (rule X1).
     pub(super) fn with_devices(&self) -> ResourceSet {
-        self.those(|resource| resource.exclusive)
+        self.those(|resource| resource.exclusive && resource.role == Role::Writer)
     }
 
     pub(super) fn requirements(&self) -> ResourceSet {

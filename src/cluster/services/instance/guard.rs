@@ -32,14 +32,14 @@ impl Instance {
         let writers = self.spec.those(|resource| resource.role == Role::Writer);
         let is_last_writer = self.held.intersection(writers) == ResourceSet::of(index);
         // The stop of a stray daemon must not depend on the disks.
-        let may_be_open = self.guard != Guard::Up || self.spec.resources[index].exclusive;
+        let may_be_open = self.guard != Guard::Up || self.is_owned();
         match operation {
             Operation::Start if self.repair.is_some() => Guarding::ReleaseForRepair,
             // Rule X5
             Operation::Start if writers.contains(index) && self.guard != Guard::Lifted => Guarding::Release,
             // Rules X4 and X6
             Operation::Stop if is_last_writer && may_be_open => {
-                if self.repair.is_some() {
+                if self.repair.is_some_and(|repair| repair.has_lent) {
                     Guarding::RestoreAfterRepair
                 } else {
                     Guarding::Restore

@@ -133,6 +133,8 @@ struct Stopping {
     /// See `ServiceReport::was_well`.
     was_well: bool,
     on_stuck: OnStuck,
+    /// The last stop has failed because a program has a device open for writing.
+    meets_writer: bool,
     /// When the last stop of a resource has succeeded.
     ended_ms: u64,
 }
@@ -234,9 +236,13 @@ impl Instance {
     }
 
     /// Rule X6: is a program such as fsck at work on one of its devices, or may one be?
-    fn has_writer(&self) -> bool {
-        let is_written = self.history.last.is_some_and(|failure| failure.fault == Fault::Written);
-        self.repair.is_some() || (self.state == State::Stuck && is_written)
+    pub fn has_writer(&self) -> bool {
+        self.repair.is_some() || (self.state == State::Stuck && self.stopping.meets_writer)
+    }
+
+    /// Has an operator allowed the reset of this node if the stop fails?
+    pub fn is_forced(&self) -> bool {
+        self.stopping.on_stuck == OnStuck::Reset
     }
 
     /// Takes a definition with the same resources. A new `check` is tried at once.
@@ -292,6 +298,9 @@ impl Instance {
     /// Could what it holds have written to a data disk? So could a daemon on a raw device that was started by hand. One
     /// that lacks its mount could not, and one beside an owner must not cost that owner anything.
     fn may_have_written(&self) -> bool {
+        if self.awaits_repair() {
+            return false;
+        }
         let holds_writer = self.probes.found().iter().any(|index| self.spec.resources[index].role == Role::Writer);
         let is_alone = !self.has_swept && self.duty != Duty::StandBy;
         self.is_owned() || (holds_writer && is_alone && self.finding().is_some_and(|it| it.in_order && it.confirmed))
@@ -357,10 +366,16 @@ impl Instance {
         }
     }
 
+    fn enter_stopped(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) {
+        self.stopping.on_stuck = OnStuck::ResetOnce;
+        self.enter(State::Stopped, cx, effects);
+        self.repair = None;
+    }
+
     /// Begins to stop the resources: all of them, or for a restart those from `restart_from` on.
     pub fn stop(&mut self, restart_from: Option<u8>, cx: &Context<'_>, effects: &mut dyn Effects) {
         self.stopping.restart_from = restart_from;
-        self.repair = self.repair.map(|_| Repair::Ending);
+        self.end_repair(cx, effects);
         if matches!(self.state, State::Found | State::Starting | State::Running) {
             if self.finding().is_some_and(|finding| finding.exclusive) {
                 // Its users may be daemons that no probe finds.
@@ -589,9 +604,7 @@ impl Instance {
                     (self.history.last, self.has_swept) = (None, true);
                 }
                 self.probes = Probes::after_stop(cx.now_ms);
-                self.stopping.on_stuck = OnStuck::ResetOnce;
-                self.enter(State::Stopped, cx, effects);
-                self.repair = None;
+                self.enter_stopped(cx, effects);
             }
             _ => {}
         }

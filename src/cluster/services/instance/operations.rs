@@ -32,7 +32,7 @@ impl Instance {
         let is_due = |index: &usize| cx.now_ms >= self.due_ms[*index];
         let (operation, index) = match self.state {
             State::Found if self.repair.is_some() => {
-                let may_release = cx.may_start() && cx.lost_disk(&self.spec).is_none();
+                let may_release = cx.may_start() && node_obstacle.is_none();
                 (Operation::Start, if may_release { self.due_for_repair() } else { None })
             }
             State::Unknown | State::Stopped | State::Found if node_obstacle.is_some() => return,
@@ -139,6 +139,9 @@ impl Instance {
         let index = usize::from(resource);
         if failure.is_none() {
             self.end_guarding(ended.guarding);
+        }
+        if operation == Operation::Stop {
+            self.stopping.meets_writer = outcome == Outcome::Failed(Fault::Written);
         }
         if ended.guarding == Guarding::ReleaseForRepair {
             return self.released(index, failure, cx, effects);
