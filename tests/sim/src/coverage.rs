@@ -98,6 +98,17 @@ kinds! {
     "preempt" = PrCommand::Preempt { .. },
 }
 
+/// The counters of guards and repairs. A repair has no verb of its own.
+const GUARDS: [&str; 7] = [
+    "repairs",
+    "ended repairs",
+    "refused releases",
+    "writers where the guard is up",
+    "writers where the guard is down",
+    "writers where the guard is lifted",
+    "writers where the guard is lent",
+];
+
 /// Settings that the core only compares or copies.
 const IDENTIFIERS: [&str; 3] = ["cluster", "qdisk.key_check", "services.digest"];
 
@@ -160,6 +171,7 @@ impl Coverage {
         all.extend(Fault::ALL.iter().filter(|fault| !faults.contains_key(fault)).map(|fault| format!("{fault:?}")));
         all.extend(worlds.filter(|name| !self.worlds.contains(name)).map(String::from));
         all.extend(verbs.filter(|verb| !services.contains_key(verb)));
+        all.extend(GUARDS.into_iter().filter(|name| !services.contains_key(*name)).map(String::from));
         all.extend((self.counters.blockers == 0).then(|| "a fence for a stalled disk".into()));
         all
     }

@@ -139,6 +139,8 @@ pub struct Options {
     pub lockspaces: u8,
     /// The number of services in the first configuration, 0..=16.
     pub services: u8,
+    /// Guards may fail, programs may open the devices of services, and operators may repair them.
+    pub repairs: bool,
     /// The mean time between two application writes.
     pub app_every: Micros,
     /// Operators change the configuration of the running cluster.
@@ -207,6 +209,7 @@ impl Options {
             drift_ppm: 0,
             lockspaces: 0,
             services: 0,
+            repairs: true,
             no_wall_clock: false,
             late_after_reboot: false,
             app_every: 300 * MS,

@@ -2,8 +2,13 @@
 
 use quorate_sim::{Accident, Fault, Options, Overrides, Report, run};
 
-/// Plays a world on a thread with a large stack, which unoptimised builds need.
+/// Plays a world as it was drawn when its seed was kept, which was without repairs.
 fn play_as_drawn(world: Options) -> Report {
+    play_whole(Options { repairs: false, ..world })
+}
+
+/// Plays a world on a thread with a large stack, which unoptimised builds need.
+fn play_whole(world: Options) -> Report {
     std::thread::Builder::new().stack_size(64 << 20).spawn(|| run(world)).unwrap().join().unwrap()
 }
 
@@ -111,9 +116,9 @@ fn a_drain_warns_of_a_service_that_waits_for_its_start() {
     assert!(report.violation.is_none(), "{report}");
 }
 
-/// A change gives a device that is being repaired to another service, while the node of the repair leaves.
+/// A change gives a device that a program has open to another service, while the node of that program leaves.
 #[test]
-fn a_repair_outlasts_a_change_of_its_service() {
+fn a_writer_beside_a_change_of_its_service() {
     let report = play_as_drawn(Options::draw(21061009));
     assert!(report.violation.is_none(), "{report}");
 }

@@ -1,6 +1,7 @@
 //! Reports that are late, overtaken or outdated. Random runs hardly ever depend on these sequences, so the scenarios
 //! drive one coordinator's `Services` directly.
 
+use quorate::base::guards::Guarding;
 use quorate::base::service::{Failure, Fault, Obstacle, Operation, Order, Plan, ServiceReport, State};
 use quorate::base::{ServiceId, ServiceSet};
 use quorate::cluster::event::{Op, System};
@@ -14,7 +15,7 @@ use super::*;
 struct Discard;
 
 impl Effects for Discard {
-    fn begin(&mut self, _: ServiceId, _: u8, _: Operation, _: u32) -> Op {
+    fn begin(&mut self, _: ServiceId, _: u8, _: Operation, _: Guarding, _: u32) -> Op {
         0
     }
 

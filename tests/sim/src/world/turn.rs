@@ -60,7 +60,7 @@ impl World {
     }
 
     fn step(&mut self, node: usize, input: Input) {
-        let opened = match &input {
+        let mut opened = match &input {
             Input::Frame(datagram) => self.open(node, datagram),
             _ => None,
         };
@@ -73,7 +73,8 @@ impl World {
             }
             return;
         }
-        if let Some(opened) = &opened {
+        if let Some(opened) = &mut opened {
+            self.reword(opened.from, &mut opened.message);
             self.fetch_configs(node, opened);
         }
         let machine = &mut self.machines[node];
@@ -302,8 +303,8 @@ impl World {
             Action::Flush { disk, op } => self.begin_flush(node, disk.into(), op),
             Action::Lockspace { op, name, command } => self.lockspace_command(node, op, name, command),
             Action::Disconnect { op, cluster, incarnations } => self.disconnect(node, op, cluster, &incarnations),
-            Action::Resource { op, service, resource, operation, timeout_ms, .. } => {
-                self.begin_operation(node, op, (service, resource), operation, timeout_ms);
+            Action::Resource { op, service, resource, operation, guarding, timeout_ms } => {
+                self.begin_operation(node, op, (service, resource), (operation, guarding), timeout_ms);
             }
             Action::OpenGate { view } => {
                 self.log(|| format!("n{}: gate opens under {view}", node + 1));

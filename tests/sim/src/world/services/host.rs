@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::base::directives::ServiceRequest;
+use quorate::base::guards::Guarding;
 use quorate::base::service::{Fault, Operation, Outcome, STANDSTILL_MS, ServiceReport};
 use quorate::base::{NodeId, NodeSet, ServiceId, ViewId};
 use quorate::cluster::event::{Op, System};
 use quorate::cluster::services::Supervised;
 use quorate::cluster::services::spec::ServiceSpec;
 
+use super::guards::Devices;
 use super::progress::Reasons;
 use super::specs::{is_endpoint, is_mount, is_required, resources_of};
 use super::{Call, Defect, Resource};
@@ -39,6 +41,9 @@ pub(super) struct Job {
     service: ServiceId,
     resource: Resource,
     pub operation: Operation,
+    guarding: Guarding,
+    /// A program has kept it from lifting the guards.
+    is_refused: bool,
     /// When it ends unless it hangs.
     ready: Micros,
     deadline: Micros,
@@ -56,8 +61,7 @@ pub struct Host {
     pub(super) stuck: BTreeSet<Resource>,
     /// Since when, by the machine's clock, the checks of these resources have had no clear answer.
     unanswered_ms: BTreeMap<Resource, u64>,
-    /// When probes and starts have told the agent of a writer, since the last probe that has passed.
-    pub(super) writers_told: BTreeMap<Resource, Vec<Micros>>,
+    pub(super) devices: Devices,
     /// The configuration by which the agent finds a service's resources.
     pub(super) specs: Vec<ServiceSpec>,
     /// When the system has finished booting.
@@ -82,7 +86,8 @@ impl Host {
     /// The agent has left, and the system goes on without it.
     pub(in crate::world) fn forget_agent(&mut self) {
         let (held, shutting_down) = (std::mem::take(&mut self.held), self.reboot_by.is_some());
-        *self = Host { held, up_at: self.up_at, shutting_down, reboot_by: self.reboot_by, ..Host::default() };
+        let devices = std::mem::take(&mut self.devices).without_agent();
+        *self = Host { held, devices, up_at: self.up_at, shutting_down, reboot_by: self.reboot_by, ..Host::default() };
     }
 
     /// Has its agent been told that the root disk fails?
@@ -174,7 +179,7 @@ impl World {
         node: usize,
         op: Op,
         (service, index): (ServiceId, u8),
-        operation: Operation,
+        (operation, guarding): (Operation, Guarding),
         timeout_ms: u32,
     ) {
         let machine = &self.machines[node];
@@ -188,12 +193,23 @@ impl World {
         let call = Call { at: self.now, node: node_id(node), resource, operation };
         if !operation.only_reads() {
             self.count_service(if operation == Operation::Start { "starts" } else { "stops" });
-            self.log(|| format!("n{}: {operation:?} resource {resource} of {service:?} (op {op})", node + 1));
+            self.log(|| {
+                format!("n{}: {operation:?} resource {resource} of {service:?} ({guarding:?}, op {op})", node + 1)
+            });
         }
-        self.check_call(call, &spec, view);
-        self.check_reason(call, &spec, view);
+        let starts = operation == Operation::Start && guarding != Guarding::ReleaseForRepair;
+        if guarding == Guarding::ReleaseForRepair {
+            self.check_repair(call, &spec, view);
+        } else {
+            self.check_call(call, &spec, view);
+            self.check_reason(call, &spec, view);
+        }
         self.services.calls.push(call);
-        if operation == Operation::Start {
+        let is_refused = guarding.releases() && !self.lift_guards(node, &spec);
+        if starts && !is_refused {
+            self.check_mount_is_released(call);
+        }
+        if starts {
             let machine = &mut self.machines[node];
             let pending = machine.node.as_ref().and_then(|core| core.pending_service_request());
             machine.host.typed.retain(|typed| typed.service != service || Some(*typed) == pending);
@@ -212,12 +228,14 @@ impl World {
             service,
             resource,
             operation,
+            guarding,
+            is_refused,
             ready,
             deadline: self.now + u64::from(timeout_ms) * MS,
             begun_ms,
             deadline_ms,
         });
-        if operation == Operation::Start && !is_required(resource) {
+        if starts && !is_required(resource) {
             host.stuck.remove(&resource);
             host.held.insert(resource, Held { works: false, by_agent: true, since: self.now });
             self.check_holders();
@@ -230,6 +248,7 @@ impl World {
         if reboot_by.is_some_and(|by| self.now >= by || self.services_are_stopped(node_id(node))) {
             return self.kill(node, "shutdown");
         }
+        self.keep_guards(node);
         while self.machines[node].power == Power::On
             && self.machines[node].node.is_some()
             && let Some(input) = self.next_system_state(node).or_else(|| self.next_result(node))
@@ -274,9 +293,9 @@ impl World {
         let (job, outcome) = ready.find_map(|job| {
             let timeout =
                 (self.now >= job.deadline && !self.is_repairing(node, job)).then_some(Outcome::Failed(Fault::TimedOut));
-            Some((*job, self.outcome(node, job).or(timeout)?))
+            Some((*job, self.outcome_with_guards(node, job).or(timeout)?))
         })?;
-        let Job { op, service, resource, operation, deadline_ms, .. } = job;
+        let Job { op, service, resource, operation, guarding, deadline_ms, .. } = job;
         let works = !self.has_defect(node, resource, Defect::Crashes);
         let machine = &mut self.machines[node];
         let host = &mut machine.host;
@@ -288,6 +307,7 @@ impl World {
         let must_be_repeated = self.must_be_repeated(node, &job, outcome);
         let host = &mut self.machines[node].host;
         match (operation, outcome) {
+            (Operation::Start, _) if guarding == Guarding::ReleaseForRepair => {}
             (Operation::Start, Outcome::Done) => _ = host.held.entry(resource).and_modify(|held| held.works = works),
             (Operation::Stop, Outcome::Done | Outcome::DoneAfterIoError) => {
                 _ = (host.held.remove(&resource), host.stuck.remove(&resource));
@@ -303,12 +323,12 @@ impl World {
                 self.services.checked.insert(resource);
             }
             (Operation::Stop, _) => _ = host.stuck.insert(resource),
-            (Operation::Probe | Operation::Start, Outcome::Failed(Fault::Written)) => {
-                host.writers_told.entry(resource).or_default().push(self.now);
-            }
-            (Operation::Probe, Outcome::Failed(fault)) if fault != Fault::Io => {}
-            (Operation::Probe, _) => _ = host.writers_told.remove(&resource),
+            (Operation::Probe, _) if is_mount(resource) => self.probed_device(node, resource, outcome),
             _ => {}
+        }
+        if guarding != Guarding::Keep && !matches!(outcome, Outcome::Failed(_)) {
+            let spec = self.spec_of(node, &job).clone();
+            self.end_guarding(node, &spec, guarding);
         }
         let disk = self.disk_of(resource);
         let host = &mut self.machines[node].host;
@@ -317,6 +337,7 @@ impl World {
         }
         if let Outcome::Failed(fault) = outcome
             && operation != Operation::Probe
+            && guarding != Guarding::ReleaseForRepair
             && fault != Fault::Upgrading
             && !must_be_repeated
         {
@@ -357,7 +378,28 @@ impl World {
             && self.supervised(node, job).is_some_and(|it| it.is_starting)
     }
 
+    /// The definition for a start or a stop. The core keeps it while one is in flight.
+    fn spec_of(&self, node: usize, job: &Job) -> &ServiceSpec {
+        self.machines[node].host.specs.iter().find(|spec| spec.id == job.service).expect("a supervised service")
+    }
+
     /// The result of an operation if it ended now; `None` while it hangs.
+    fn outcome_with_guards(&self, node: usize, job: &Job) -> Option<Outcome> {
+        if job.is_refused {
+            return Some(Outcome::Failed(Fault::Written));
+        }
+        match self.outcome(node, job)? {
+            Outcome::Done if job.operation == Operation::Probe && is_mount(job.resource) => {
+                self.verify_outcome(node, job.resource)
+            }
+            done @ (Outcome::Done | Outcome::DoneAfterIoError) if job.guarding.restores() => {
+                self.restore_outcome(node, self.spec_of(node, job), (job.resource, job.guarding), done)
+            }
+            outcome => Some(outcome),
+        }
+    }
+
+    /// That result as far as the resource itself decides it.
     fn outcome(&self, node: usize, job: &Job) -> Option<Outcome> {
         use Operation::{Check, Probe, Start, Stop};
         let has = |defect| self.has_defect(node, job.resource, defect);
@@ -369,7 +411,7 @@ impl World {
         let is_dead = !endpoint && (path.unplugged || path.hung_until > self.now);
         let fails_all = disk.unmapped_until > self.now || path.errors == 1_000_000;
         let is_daemon = job.resource % 4 == 2;
-        let is_mounted = held.is_some_and(|held| held.works);
+        let is_claimed = self.machines[node].host.devices.is_claimed(job.resource);
         let is_forgotten = || is_daemon && self.supervised(node, job).is_some_and(|it| it.is_forgotten);
         let is_fresh = self.now < self.machines[node].host.up_at + MOUNT_UNDER_WAY;
         let fault = match job.operation {
@@ -384,11 +426,10 @@ impl World {
             _ if is_required(job.resource) && has(Defect::NotMounted) => Fault::NotMounted,
             _ if is_required(job.resource) && has(Defect::CheckSays(Fault::Inactive)) => Fault::Inactive,
             _ if is_required(job.resource) => return Some(Outcome::Done),
-            Probe if held.is_some() || has(Defect::SaysRunning) => {
+            Probe if held.is_some() || is_claimed || has(Defect::SaysRunning) => {
                 return Some(if is_mount(job.resource) { Outcome::FoundExclusive } else { Outcome::Found });
             }
-            Probe | Start if has(Defect::Written) && !is_mounted => Fault::Written,
-            Stop if has(Defect::Written) && has(Defect::Claimed) && !is_mounted => Fault::Written,
+            Start if is_claimed => Fault::Busy,
             Check if has(Defect::CheckSays(Fault::Upgrading)) => Fault::Upgrading,
             Check if has(Defect::CheckSays(Fault::Upgraded)) => Fault::Upgraded,
             Check if has(Defect::CheckSays(Fault::CheckFailed(1))) => Fault::CheckFailed(1),

@@ -5,6 +5,7 @@ use quorate::base::service::{Fault, Operation};
 use quorate::base::{NodeId, NodeSet, ServiceId};
 
 use super::Resource;
+use super::guards::Access;
 use super::host::Held;
 use super::specs::{is_mount, is_required, resources_of};
 use crate::queue::{MS, Micros, S};
@@ -45,10 +46,12 @@ pub enum Defect {
     Warns(Operation),
     /// Its check has this result.
     CheckSays(Fault),
-    /// A program, such as fsck, writes to its device. Only a probe shows that.
-    Written,
-    /// That program has opened the device exclusively, as fsck does and dd does not.
-    Claimed,
+    /// The guard of its device cannot be raised.
+    GuardFails,
+    /// Raising that guard does not end.
+    GuardHangs,
+    /// The keeper has not heard of the device, so only a probe or a stop raises that guard.
+    GuardIsLate,
 }
 
 #[derive(Debug, Clone)]
@@ -145,8 +148,10 @@ impl World {
                 self.add_defect(Defect::CheckSays(Fault::CheckFailed(1)), nodes, daemon, length);
             }
             Incident::Defect(Defect::Fails(Operation::Probe)) if is_mount(resource) && length.is_multiple_of(2) => {
-                self.add_defect(Defect::Written, nodes, resource, length);
-                self.add_defect(Defect::Claimed, nodes, resource, length / 2);
+                for node in nodes.iter().filter(|node| node.index() < self.machines.len()).collect::<Vec<_>>() {
+                    self.open_device(node, resource, Access::Shared, length);
+                    self.open_device(node, resource, Access::Exclusive, length / 2);
+                }
             }
             Incident::Defect(Defect::Fails(Operation::Start)) if length.is_multiple_of(2) => {
                 self.add_defect(Defect::Warns(Operation::Probe), nodes, resource, length);
@@ -263,10 +268,11 @@ impl World {
         active.for_each(|held| held.works = false);
     }
 
-    /// Somebody starts a resource without the agent.
+    /// Somebody starts a resource without the agent, and gets around its guard.
     pub fn start_by_hand(&mut self, node: NodeId, resource: Resource) {
         self.count_service("starts by hand");
         self.services.meddled.extend(is_mount(resource).then_some(resource));
+        self.machines[node.index()].host.devices.force(resource);
         self.machines[node.index()].host.held.entry(resource).or_insert(Held {
             works: true,
             by_agent: false,
@@ -274,9 +280,10 @@ impl World {
         });
     }
 
-    /// Ends all defects, and stops the resources that were started by hand.
+    /// Ends all defects and programs, and stops the resources that were started by hand.
     pub fn repair_resources(&mut self) {
         self.services.defects.clear();
+        self.machines.iter_mut().for_each(|machine| machine.host.devices.end_programs());
         self.machines.iter_mut().for_each(|machine| machine.host.held.retain(|_, held| held.by_agent));
     }
 }

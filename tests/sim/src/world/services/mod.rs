@@ -4,6 +4,8 @@
 //! |---|---|
 //! | `specs` | the services of a seed, and their changes |
 //! | `host` | the resources on one machine, and the agent's operations on them |
+//! | `guards` | the guards of the devices, the programs that write to them, and X4 to X6 |
+//! | `repairs` | faults of guards, such programs, and operators who repair |
 //! | `incidents` | faults of resources, shutdowns, and operators |
 //! | `safety` | V1 to V7, judged by the resources that are really active |
 //! | `progress` | MOVE: nothing is stopped without a reason; L2: every service that can run does run |
@@ -13,21 +15,25 @@
 use std::collections::BTreeSet;
 
 use quorate::base::directives::ServiceRequest;
-use quorate::base::service::Operation;
+use quorate::base::service::{Operation, ServiceReport};
 use quorate::base::{NodeId, NodeSet};
+use quorate::wire::Message;
 
 use super::{Due, World};
 use crate::queue::{MS, Micros, S};
 use crate::rng::Rng;
 
+mod guards;
 mod host;
 mod incidents;
 mod no_harm;
 mod progress;
+mod repairs;
 mod safety;
 mod specs;
 mod truth;
 
+pub use guards::{Access, Guard};
 pub(super) use host::Host;
 pub use incidents::Defect;
 pub(super) use specs::draw_specs;
@@ -49,6 +55,8 @@ pub struct Call {
     pub operation: Operation,
 }
 
+type Rewording = fn(ServiceReport) -> ServiceReport;
+
 /// The state that belongs to no single machine.
 #[derive(Debug, Clone)]
 pub(super) struct Services {
@@ -57,12 +65,15 @@ pub(super) struct Services {
     incidents: Vec<incidents::Incident>,
     incident_every: Micros,
     defects: Vec<incidents::ActiveDefect>,
+    repairs: repairs::Repairs,
+    /// See `World::reword_reports`.
+    rewording: Option<(NodeId, Rewording)>,
     calls: Vec<Call>,
     /// The accepted requests of all operators.
     typed: Vec<(NodeId, ServiceRequest)>,
     /// The nodes whose drain has reported success to a waiting command.
     answered_drains: NodeSet,
-    /// The file systems that somebody has mounted by hand.
+    /// The file systems that somebody has mounted by hand, or whose device a probe has found claimed.
     meddled: BTreeSet<Resource>,
     /// The resources that have passed a check.
     checked: BTreeSet<Resource>,
@@ -76,6 +87,8 @@ impl Services {
             incident_every: rng.magnitude(500 * MS, 16 * S),
             rng,
             defects: Vec::new(),
+            repairs: repairs::Repairs::new(seed),
+            rewording: None,
             calls: Vec::new(),
             typed: Vec::new(),
             answered_drains: NodeSet::EMPTY,
@@ -108,6 +121,20 @@ impl World {
         self.queue.push(self.now + TICK, Due::ServicesTick);
         (0..self.machines.len()).for_each(|node| self.poll_host(node));
         self.check_holders();
+        self.work_on_devices();
+    }
+
+    /// Changes what the other nodes read in this node's reports on the first service, to imitate agents of 0.2.0.
+    pub fn reword_reports(&mut self, of: NodeId, rewording: Rewording) {
+        self.services.rewording = Some((of, rewording));
+    }
+
+    pub(super) fn reword(&self, from: NodeId, message: &mut Message) {
+        if let (Some((of, rewording)), Message::Services(report)) = (self.services.rewording, message)
+            && of == from
+        {
+            report.services[0] = rewording(report.services[0]);
+        }
     }
 
     fn count_service(&mut self, what: impl Into<String>) {

@@ -169,7 +169,23 @@ impl World {
         if is_leaving || (waits && !fault.may_delay()) {
             self.checker.fail("TRUTH", self.now, format!("{command:?} gets no answer beside {fault:?}"));
         }
+        if let Command::Request(by, request) = command
+            && request.verb == Verb::Stop
+            && self.options.repairs
+            && self.checker.violation.is_none()
+        {
+            self.play_repair(by, request, &mut truth);
+        }
         self.finish()
+    }
+
+    /// The operator who has stopped a service repairs it on some node, and stops it again.
+    fn play_repair(&mut self, by: NodeId, stop: ServiceRequest, truth: &mut Truth) {
+        let node = self.draw_running_node();
+        for request in [ServiceRequest { node, ..stop }, stop] {
+            let asked = self.type_command(Command::Request(by, request));
+            self.watch(SETTLED, truth, asked);
+        }
     }
 
     /// Rule S6: while no view could record a stop, the service stops at once on all nodes that are heard. The command

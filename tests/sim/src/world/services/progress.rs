@@ -10,8 +10,8 @@ use quorate::cluster::event::DiskRole;
 use quorate::cluster::services::spec::ServiceSpec;
 
 use super::safety::{is_listed, rivals};
-use super::specs::resources_of;
-use super::{Call, Resource};
+use super::specs::{devices_of, resources_of};
+use super::{Call, Guard, Resource};
 use crate::queue::{MS, Micros, S};
 use crate::world::machine::{Input, Power};
 use crate::world::{World, node_id};
@@ -166,7 +166,7 @@ impl World {
         }
     }
 
-    /// L2. Operators only thaw services, since a frozen one may stay in any state.
+    /// L2. Operators only thaw services, since a frozen one may stay in any state, and end their repairs.
     pub(in crate::world) fn check_services_recover(&mut self) {
         if !self.has_services() || !self.converged() {
             return;
@@ -189,15 +189,18 @@ impl World {
             }
             let frozen =
                 |id: &ServiceId| view.is_some_and(|view| view.directives.of(*id).flags.contains(Flags::FROZEN));
-            if let Some(service) = services.into_iter().find(frozen) {
-                self.request_service(
-                    node_id(0),
-                    ServiceRequest { verb: Verb::Thaw, service, node: None, force: false },
-                );
+            let thaw = services.into_iter().find(frozen).map(|service| (Verb::Thaw, service));
+            let start = self.settings.services.iter().find(|spec| self.is_lent(spec)).map(|it| (Verb::Start, it.id));
+            if let Some((verb, service)) = thaw.or(start) {
+                self.request_service(node_id(0), ServiceRequest { verb, service, node: None, force: false });
             }
             self.run_to(self.now + 500 * MS);
             self.admit_all();
         }
+    }
+
+    fn is_lent(&self, spec: &ServiceSpec) -> bool {
+        self.machines.iter().any(|machine| machine.host.devices.is_lent(spec))
     }
 
     /// Whether the service runs on one node that may run it, or on none if there is no such node.
@@ -212,8 +215,11 @@ impl World {
                 && host(node).jobs.iter().all(|job| job.operation.only_reads())
         };
         let holders: Vec<NodeId> = view.members.iter().filter(|node| host(*node).holds_part_of(spec)).collect();
+        let is_guarded =
+            |node| holders.contains(&node) || devices_of(spec).all(|it| self.guard_of(node, it) == Guard::Up);
         match holders[..] {
             _ if flags.contains(Flags::FROZEN) || !view.members.iter().all(idle) => false,
+            _ if self.is_lent(spec) || !view.members.iter().all(is_guarded) => false,
             [] => !view.members.iter().any(|node| allowed(node) && apart(node)),
             [owner] => allowed(owner) && host(owner).runs(spec),
             _ => false,

@@ -3,7 +3,7 @@
 
 use quorate::base::directives::{Amendment, Verb};
 use quorate::base::service::Operation;
-use quorate::base::{NodeId, NodeSet, ServiceId, ViewId};
+use quorate::base::{NodeId, ServiceId, ViewId};
 use quorate::cluster::services::spec::ServiceSpec;
 
 use super::specs::{is_endpoint, is_required, resources_of};
@@ -59,11 +59,16 @@ impl World {
         }
     }
 
-    fn judge_overlap(&self, one: Claim, other: Claim) -> Option<(&'static str, &'static str)> {
-        let nodes = [one.node, other.node];
+    /// Can both nodes write to some disk?
+    pub(super) fn share_a_disk(&self, nodes: [NodeId; 2]) -> bool {
         let has_key = |node: NodeId, disk| self.keys_in_use(node.index(), disk).any(|key| key == self.key_of(node));
         let has_both = |disk| nodes.iter().all(|node| has_key(*node, disk));
-        if self.fenced_disks().iter().any(has_both) {
+        self.fenced_disks().iter().any(has_both)
+    }
+
+    fn judge_overlap(&self, one: Claim, other: Claim) -> Option<(&'static str, &'static str)> {
+        let nodes = [one.node, other.node];
+        if self.share_a_disk(nodes) {
             return Some(("V1", "neither is fenced"));
         }
         let answers = |node: &NodeId| self.answering(one.resource).contains(*node) && !self.escapes_lease(*node);
@@ -114,7 +119,6 @@ impl World {
             ("V1", stops && later_held(), "out of order"),
             ("V2", starts && configured.map(resources_of) != Some(all.clone()), "by an outdated configuration"),
             ("V1", starts && !active, "before the activation"),
-            ("V4", starts && self.is_beside_a_writer(call, view), "while a program on another member writes to it"),
             ("S10", starts && lacks_mount(), "without the mount that it requires"),
             ("V5", starts && !self.has_quorum(node), "without quorum"),
             ("V6", starts && wishes.stopped, "although the service was stopped"),
@@ -128,21 +132,28 @@ impl World {
         }
     }
 
-    /// Has another member known of a writer since before this view? The agent may drop the answer of a probe, so only
-    /// the second one counts. A node that has had the resource under this view may restart it before it hears of that.
-    fn is_beside_a_writer(&self, Call { node, resource, .. }: Call, view: ViewId) -> bool {
-        let Some(known) = self.checker.views.get(&view) else { return false };
-        let has_known = |other: &NodeId| {
-            let told = self.machines[other.index()].host.writers_told.get(&resource);
-            let Some(&told_at) = told.and_then(|times| times.get(1)).filter(|at| **at < known.seen) else {
-                return false;
-            };
-            let lasts = self.defects_of(other.index(), Defect::Written).any(|it| it.0 == resource && it.1 <= told_at);
-            lasts && self.view_of(*other).is_some_and(|(theirs, _)| theirs.id == view)
+    /// Checks a release for a repair that a node begins under this view.
+    pub(super) fn check_repair(&mut self, Call { node, resource, .. }: Call, spec: &ServiceSpec, view: ViewId) {
+        let wishes = self.checker.wishes(view, spec.id, node);
+        let configured = self.checker.history_of(view, spec.id).next().map(|(_, spec)| resources_of(spec));
+        let active = self.checker.views.get(&view).is_some_and(|known| known.active.is_some());
+        let mut typed = self.services.typed.iter().map(|(_, typed)| typed);
+        let is_asked = typed.any(|it| it.is_repair() && (it.service, it.node) == (spec.id, Some(node)));
+        let is_holder = |other: &Machine| {
+            other.index != node.index() && other.host.owns(spec) && self.share_a_disk([node, node_id(other.index)])
         };
-        let is_stop = |call: &Call| (call.node, call.resource, call.operation) == (node, resource, Operation::Stop);
-        known.view.members.without(NodeSet::of(node)).iter().any(|other| has_known(&other))
-            && !self.calls().iter().rev().take_while(|call| call.at >= known.seen).any(is_stop)
+        let rules = [
+            ("X6", !is_asked, "although nobody has asked for that"),
+            ("X6", !wishes.stopped, "although the service was not stopped"),
+            ("X6", !active, "before the activation"),
+            ("X6", self.machines.iter().any(is_holder), "while another node holds the service"),
+            ("V2", configured != Some(resources_of(spec)), "by an outdated configuration"),
+            ("V5", !self.has_quorum(node), "without quorum"),
+            ("V6", wishes.frozen, "although the service was frozen"),
+        ];
+        if let Some((rule, _, text)) = rules.into_iter().find(|(_, broken, _)| *broken) {
+            self.fail_service(rule, format!("{node} releases device {resource} for a repair {text}"));
+        }
     }
 
     /// Has the agent started a service from which this one has to stay apart? Two of them may share a node only if a
@@ -167,7 +178,8 @@ impl World {
 
     /// Without quorum such a stop takes effect on this node, and no view shows it.
     pub(super) fn has_typed_stop(&self, node: NodeId, service: ServiceId) -> bool {
-        self.machines[node.index()].host.typed.iter().any(|typed| (typed.verb, typed.service) == (Verb::Stop, service))
+        let mut typed = self.machines[node.index()].host.typed.iter();
+        typed.any(|typed| (typed.verb, typed.service, typed.node) == (Verb::Stop, service, None))
     }
 
     /// A node logs that its view has carried out its request. That must not happen more often than it was typed.
@@ -216,6 +228,7 @@ impl World {
             (!is_tainted, "none of its disks has failed"),
             (wishes.frozen, "it is frozen"),
             (wishes.stopped, "it was stopped"),
+            (host.devices.has_repair_at_work(), "a repair is at work there"),
         ];
         if let Some((_, text)) = rules.into_iter().find(|(broken, _)| *broken) {
             self.fail_service("I8", format!("n{} is evicted for {service:?}, although {text}", node + 1));
@@ -245,6 +258,7 @@ impl World {
             (spec.is_none_or(|spec| host.stuck.range(resources_of(spec)).next().is_none()), "no stop has failed"),
             (wishes.frozen, "it is frozen"),
             (!forced && (wishes.stopped || wishes.drained), "an operator has caused the stop"),
+            (!forced && host.devices.has_repair_at_work(), "a repair is at work there"),
             (!forced && !has_run, "it has never run"),
             (!forced && harms, "another service runs well there"),
             (!forced && wishes.resets > 1, "another node was reset for it before"),

@@ -35,6 +35,11 @@ pub(super) fn resources_of(spec: &ServiceSpec) -> Range<Resource> {
     spec.resources_digest..spec.resources_digest + spec.resources.len() as u32
 }
 
+/// The devices of a service, each by the number of its mount.
+pub(super) fn devices_of(spec: &ServiceSpec) -> impl Iterator<Item = Resource> + use<> {
+    resources_of(spec).filter(|resource| is_mount(*resource))
+}
+
 /// A service with these resources that may run anywhere, and is restarted once.
 pub fn service_spec(id: ServiceId, resources: Range<Resource>) -> ServiceSpec {
     let resource = |resource| ResourceSpec {

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use quorate::base::directives::{Flags, ServiceRequest, Verb};
+use quorate::base::service::ServiceReport;
 use quorate::base::{DiskSet, NodeId, NodeSet};
 use quorate::cluster::services::spec::ServiceSpec;
 use quorate::cluster::status::progress::{self, Progress};
@@ -28,6 +29,13 @@ const WELL_WITHIN: Micros = 10 * S;
 #[derive(Debug, Clone, Copy)]
 struct Spell {
     servers: NodeSet,
+    since: Micros,
+}
+
+/// Where the devices of a service are lent for a repair, and since when that is so.
+#[derive(Debug, Clone, Copy)]
+struct Loan {
+    nodes: NodeSet,
     since: Micros,
 }
 
@@ -57,10 +65,24 @@ impl Witness {
 pub(super) struct Truth {
     /// By the position of the service.
     spells: BTreeMap<usize, Spell>,
+    /// Likewise.
+    loans: BTreeMap<usize, Loan>,
     /// By machine and boot.
     agents: BTreeMap<(usize, u32), Witness>,
     /// Some node has had an alert.
     pub has_paged: bool,
+}
+
+/// `repairers`: the machines that have had the devices for long enough to tell.
+fn lie_about_repair(service: &ServiceStatus<'_>, repairers: NodeSet) -> Option<&'static str> {
+    let is_ready = |report: ServiceReport| report.is_repair() && !report.awaits_check;
+    match service.condition() {
+        Condition::Repair if service.nodes_with(is_ready) != repairers => Some("is wrong about the node of a repair"),
+        Condition::Repair | Condition::Stopping | Condition::Stuck | Condition::Silent | Condition::Unknown => None,
+        // The alarm lasts until `service start`.
+        Condition::Conflict => None,
+        _ => (!repairers.is_empty()).then_some("hides a repair"),
+    }
 }
 
 impl World {
@@ -131,9 +153,19 @@ impl World {
         (0..self.machines.len()).filter(|node| serves(*node)).map(node_id).collect()
     }
 
+    /// The machines to which the devices of the service are lent.
+    fn repairers_of(&self, spec: &ServiceSpec) -> NodeSet {
+        self.machines.iter().filter(|it| it.host.devices.is_lent(spec)).map(|it| node_id(it.index)).collect()
+    }
+
     /// Takes a look at the health of each node, as its agent does once a second.
     pub(super) fn judge_health(&mut self, truth: &mut Truth) {
         for (index, spec) in self.settings.services.iter().enumerate() {
+            let now = Loan { nodes: self.repairers_of(spec), since: self.now };
+            let loan = truth.loans.entry(index).or_insert(now);
+            if loan.nodes != now.nodes {
+                *loan = now;
+            }
             let now = Spell { servers: self.servers_of(spec), since: self.now };
             let spell = truth.spells.entry(index).or_insert(now);
             if spell.servers != now.servers {
@@ -177,6 +209,11 @@ impl World {
             let spell = truth.spells[&index];
             let serves = !spell.servers.is_empty();
             let known_for = self.now - spell.since.max(*informed);
+            let loan = truth.loans[&index];
+            let is_known = status.quorate && self.now - loan.since.max(*quorate) > WELL_WITHIN;
+            if let Some(lie) = lie_about_repair(&service, loan.nodes).filter(|_| is_known) {
+                return Some(format!("{lie} (service {index}, {})", service.condition().as_str()));
+            }
             let is_wanted = !service.has(Flags::STOPPED | Flags::FROZEN);
             if !is_wanted || !status.quorate {
                 continue;
@@ -266,7 +303,8 @@ impl World {
             let holds = |node: NodeId| self.machines[node.index()].host.holds_part_of(spec);
             match (request.verb, request.node) {
                 (Verb::Drain, node) => !node.is_some_and(|node| holds(node) || is_taken_back(node)),
-                (Verb::Stop, _) => !self.settings.nodes.iter().any(holds),
+                (Verb::Stop, Some(node)) => self.repairers_of(spec) == NodeSet::of(node),
+                (Verb::Stop, None) => !self.settings.nodes.iter().any(holds) && self.repairers_of(spec).is_empty(),
                 (Verb::Move, Some(node)) => self.servers_of(spec).contains(node),
                 (Verb::Restart, _) => !self.servers_of(spec).is_empty() && !is_last(Verb::Pin),
                 _ => !self.servers_of(spec).is_empty(),
