@@ -8,7 +8,8 @@ systemctl --quiet mask systemd-sysctl systemd-binfmt systemd-modules-load \
 dpkg --install /quorate.deb >/dev/null
 
 # The package's own units, with an agent whose disks are files. Its exit code
-# 86 stands for a reset, which ends all processes of the container at once.
+# 86 stands for a reset, which cuts the cable of /dev/shared and ends all
+# processes of the container at once.
 mkdir /etc/systemd/system/quorate.service.d
 cat >/etc/systemd/system/quorate.service.d/lab.conf <<'END'
 [Service]
@@ -20,5 +21,6 @@ ExecStart=/bin/sh -c 'exec quorate agent --config /etc/quorate/config --emulate 
     --node $$(cat /etc/quorate/node) 2>>/disks/%H.log'
 ExecStartPost=
 ExecStartPost=/bin/sh -c 'until [ -S /run/quorate/quorate ]; do sleep 0.1; done'
-ExecStopPost=/bin/sh -c '[ "$$EXIT_STATUS" != 86 ] || echo 1 >/sys/fs/cgroup/cgroup.kill'
+ExecStopPost=/bin/sh -c '[ "$$EXIT_STATUS" != 86 ] || \
+    { blockdev --setro /run/cable; echo 1 >/sys/fs/cgroup/cgroup.kill; }'
 END

@@ -1,6 +1,9 @@
 //! A cluster of Debian containers with real systemd, the real package and real daemons. They boot in seconds. Disks
 //! are files with emulated reservations, so nothing is really fenced, and the kernel of a paused container still
-//! answers pings. Needs root, and control groups v2 of Linux 5.14 or later.
+//! answers pings. A power cut or a reset loses what the node has cached of /dev/shared, but not of its root file
+//! system. Needs root, control groups v2, and Linux 5.15 or later.
+
+mod lun;
 
 use std::cell::RefCell;
 use std::os::fd::AsFd;
@@ -18,6 +21,7 @@ use xtask::paths::RunDir;
 use xtask::process::{self, Process};
 use xtask::{apt, build};
 
+use self::lun::Lun;
 use crate::config::{Config, WRITER};
 use crate::disk_file::DiskFile;
 use crate::local::disk::{self, DataDisk};
@@ -71,6 +75,7 @@ struct Node {
 struct State {
     /// The parent of its systemd, while it is switched on.
     process: Option<Process>,
+    lun: Option<Lun>,
     bridge: usize,
     link: bool,
 }
@@ -201,6 +206,9 @@ impl Machines for Containers {
         command.args(["--net", "sh", "-c", include_str!("boot.sh"), "boot", &node.name, &node.address]);
         command.args([&self.run.file(&node.name), &node.cgroup, &self.disks]).arg(self.switch.id().to_string());
         fs::create_dir(&node.cgroup)?;
+        let lun = Lun::attach(&self.run.file("shared"))?;
+        command.args([lun.device(), lun.cable()]);
+        node.state.borrow_mut().lun = Some(lun);
         let mut process = Process::start(&node.name, &command, &self.run.file(&format!("{}.boot", node.name)))?;
         wait::until("the container's network", BOOT_WITHIN, || {
             process.check_alive()?;
@@ -291,7 +299,7 @@ impl Node {
             address: format!("{}/24", node.addresses[0].ip),
             cgroup: cgroups
                 .join(format!("quorate-lab-{}-{name}", run.files().file_name().unwrap_or_default().display())),
-            state: RefCell::new(State { process: None, bridge: 0, link: true }),
+            state: RefCell::new(State { process: None, lun: None, bridge: 0, link: true }),
             name,
         })
     }
@@ -307,9 +315,12 @@ impl Node {
     }
 
     fn switch_off(&self) -> Result<()> {
+        let lun = self.state.borrow_mut().lun.take();
+        lun.as_ref().map_or(Ok(()), Lun::cut)?;
         fs::write(self.cgroup.join("cgroup.kill"), "1")?;
         self.state.borrow_mut().process = None;
         wait::until("the container's processes to end", BOOT_WITHIN, || Ok((!self.is("populated")?).then_some(())))?;
+        lun.map_or(Ok(()), Lun::discard)?;
         process::output(Command::new("find").arg(&self.cgroup).args(["-type", "d", "-delete"])).map(drop)
     }
 }
