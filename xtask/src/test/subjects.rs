@@ -52,7 +52,7 @@ pub const SUBJECTS: &[Subject] = &[
         name: "services",
         paths: "src/cluster/services/ src/agent/services/ src/resource/ tests/system/src/accidents/ \
                 tests/system/src/vm/services/",
-        tests: "containers::web containers::accidents vm::services vm::thin-pool vm::nfs",
+        tests: "containers::web containers::accidents containers::guards vm::services vm::thin-pool vm::nfs",
     },
     Subject {
         name: "reconfiguration",

@@ -38,9 +38,63 @@ seed() {
 	mount /dev/shared /mnt && cp -a "$1/." /mnt && umount /mnt
 }
 
+# Prints the number of sectors that this node has written or discarded on /dev/shared, with those in its cache.
+sectors() {
+	sync /dev/shared || true
+	awk '{ print $7 + $14 }' "/sys/dev/block/$(stat -c %Hr:%Lr /run/cable)/stat"
+}
+
+count_sectors() {
+	sectors >/run/sectors
+}
+
+# Succeeds if this node has written nothing since `count_sectors`.
+wrote_nothing() {
+	written=$(($(sectors) - $(cat /run/sectors)))
+	echo "$(hostname) has written $written sectors"
+	[ $written = 0 ]
+}
+
+# Starts the unit `writer`. It keeps /dev/shared open, and tries again and again to write its unused first sector.
+start_writer() {
+	systemd-run --unit=writer perl -MIO::Handle -e 'open DISK, "+<", "/dev/shared" or die; open MARK, ">", "/run/writer";
+		do { sysseek DISK, 0, 0; syswrite DISK, "w" x 512; DISK->sync } until select undef, undef, undef, 0.1'
+	until [ -e /run/writer ]; do sleep 0.1; done
+}
+
+# Stores the records $2 to $3 durably below the directory $1.
+store() {
+	for n in $(seq "$2" "$3"); do
+		mkdir "$1/record$n"
+		echo "$n" >"$1/record$n/number"
+		sync "$1/record$n/number" "$1/record$n" "$1"
+	done
+}
+
+# Succeeds if the directory $1 has the records 1 to $2.
+has_records() {
+	found=$(for n in $(seq "$2"); do grep -asx "$n" "$1/record$n/number" || true; done | wc -l)
+	echo "$found of $2 records are there"
+	[ "$found" = "$2" ]
+}
+
+# Adds the line $1 to /etc/fstab. systemd skips the devices there if /sys is read-only, and then has no units for them.
+add_to_fstab() {
+	printf '#!/bin/sh\nexec unshare --mount lab generate_mounts "$@"\n' |
+		install -D /dev/stdin /etc/systemd/system-generators/systemd-fstab-generator
+	sed 's/%i\.device//' /lib/systemd/system/systemd-fsck@.service >/etc/systemd/system/systemd-fsck@.service
+	echo "$1" >>/etc/fstab
+	systemctl daemon-reload
+}
+
+generate_mounts() {
+	mount -t tmpfs writable /sys
+	/lib/systemd/system-generators/systemd-fstab-generator "$@"
+}
+
 # Sets all services. The words are:
 #   service:NAME[:NODE]   begins one, which prefers this node or else node1
-#   address[:IP], mount:DIRECTORY, requires:DIRECTORY, unit:NAME, program:NAME, agent:TYPE[:A=B,...]
+#   address[:IP], mount:DIRECTORY[:DEVICE], requires:DIRECTORY, unit:NAME, program:NAME, agent:TYPE[:A=B,...]
 #   failback
 #   KEY=VALUE, @FILE      a line or a file of TOML
 # Under quorate each node prepares itself, and node1 applies it.
@@ -54,7 +108,7 @@ define_quorate() {
 	sed -nE 's/^directory/mount/; s/^(mount|unit|agent|program) = .(.*).$/\1 \2/p' /root/cluster.toml \
 		>/etc/quorate/allowed
 	quorate config compile /root/cluster.toml -o /etc/quorate/config
-	[ "$(hostname)" = node2 ] || quorate config apply /root/cluster.toml --yes --timeout 100
+	[ "$(hostname)" != node1 ] || quorate config apply /root/cluster.toml --yes --timeout 100
 }
 
 toml() {
@@ -65,7 +119,7 @@ toml() {
 	service) echo "[[service]]\nname = '$3'\nnodes = ['node${4:-1}', 'node$((3 - ${4:-1}))']" ;;
 	failback) echo 'failback = true' ;;
 	address) echo "address = '${3:-10.0.0.50}/24'" ;;
-	mount) echo "device = '/dev/shared'\ndirectory = '$3'" ;;
+	mount) echo "device = '${4:-/dev/shared}'\ndirectory = '$3'" ;;
 	requires) echo "directory = '$3'" ;;
 	unit) echo "unit = '$3.service'" ;;
 	program) echo "program = '/etc/init.d/$3'" ;;
@@ -126,7 +180,7 @@ pairs() {
 	echo "</${kind}_attributes>"
 }
 
-# Succeeds if both nodes are members.
+# Succeeds if this node is a member, and under Pacemaker the other one too.
 whole() {
 	case $manager in
 	quorate) systemctl -q is-active quorate-services && quorate wait --active --timeout 1 ;;

@@ -1,9 +1,9 @@
 //! Everyday accidents of two containers with real daemons, under quorate and under Pacemaker. Each case has a cluster
 //! of its own, and several run at a time.
 //!
-//! A case begins with `== TITLE | MANAGERS | N resets`, and may go on with `| two disks`, or with `| ping` if the
-//! router answers the ping of `quorate setup`. It passes if quorate resets no more nodes than that or than
-//! Pacemaker, and serves the client at its end. Its lines are:
+//! A case begins with `== TITLE | MANAGERS | N resets`, and may go on with `| two disks`, with `| three nodes`, or with
+//! `| ping` if the router answers the ping of `quorate setup`. It passes if quorate resets no more nodes than that or
+//! than Pacemaker, and serves the client at its end. Its lines are:
 //!
 //! - the ids of nodes, then `#` and a shell command that must succeed, `?` and one that is repeated until it does, or
 //!   `:` and `kill`, `boot`, `pause`, `resume`, `cut`, `mute` or `unmute`. A `q` before the ids leaves the line out
@@ -36,13 +36,17 @@ const SERVED_WITHIN: Duration = Duration::from_secs(30);
 const ANSWERS_MIN: usize = 50;
 /// The client connects this often, and gives up after as long.
 const EVERY: Duration = Duration::from_millis(100);
-const NODES: [u8; 2] = [1, 2];
 /// Records each change of the health.
 const HOOK: &str = "[[hook]]\non = ['health']\nprogram = '/usr/sbin/record-health'\n";
 
 /// The accidents of services.
 pub fn services() -> Result<()> {
     play_all(include_str!("cases.txt"))
+}
+
+/// Attempts to write to the storage of a service on a node that does not own it.
+pub fn guards() -> Result<()> {
+    play_all(include_str!("guards.txt"))
 }
 
 /// What an administrator is told of faults, and of harmless events.
@@ -93,6 +97,7 @@ struct Case<'a> {
     title: &'a str,
     is_ours: bool,
     resets_max: u32,
+    node_count: u8,
     has_two_disks: bool,
     has_ping: bool,
     lines: &'a str,
@@ -114,7 +119,8 @@ fn parse(text: &str) -> Result<Vec<Case<'_>>> {
         };
         let resets_max = resets.trim_end_matches(" resets").parse()?;
         let (has_two_disks, has_ping) = (more == ["two disks"], more == ["ping"]);
-        let ours = Case { title, is_ours: true, resets_max, has_two_disks, has_ping, lines };
+        let node_count = if more == ["three nodes"] { 3 } else { 2 };
+        let ours = Case { title, is_ours: true, resets_max, node_count, has_two_disks, has_ping, lines };
         cases.extend(
             [Some(ours), (managers == "both").then_some(Case { is_ours: false, ..ours })].into_iter().flatten(),
         );
@@ -180,8 +186,8 @@ fn summary(costs: &[&Cost]) -> String {
     }
 }
 
-/// The file that `quorate setup` writes for two machines with one empty disk, with the name of the emulated disk.
-fn file_of_setup(has_ping: bool) -> Result<String> {
+/// The file that `quorate setup` writes for machines with one empty disk, with the name of the emulated disk.
+fn file_of_setup(node_count: u8, has_ping: bool) -> Result<String> {
     let survey = |id: u8| {
         let (version, mac) = (env!("CARGO_PKG_VERSION"), format!("02:00:00:00:00:0{id}"));
         let facts = format!(
@@ -189,11 +195,13 @@ fn file_of_setup(has_ping: bool) -> Result<String> {
              disk sdb naa.b\nvolume sdb 8000000000 blank\n{}",
             if has_ping { "router 10.0.0.254" } else { "" }
         );
-        Survey::parse(if id == 1 { "" } else { "node2" }, &facts)
+        let host = if id == 1 { String::new() } else { format!("node{id}") };
+        Survey::parse(&host, &facts)
     };
+    let surveys: Vec<_> = (1..=node_count).map(survey).collect();
     let options = SetupCommand::from_args(&["setup"], &["--no-file-system"]).map_err(|exit| anyhow!(exit.output))?;
     let keys = Origin::Keys(["a1", "b2"].map(|byte| byte.repeat(32)));
-    let goal = decide(&options, &NODES.map(survey), &keys, &|_, proposal| proposal.into(), &mut Plan::default());
+    let goal = decide(&options, &surveys, &keys, &|_, proposal| proposal.into(), &mut Plan::default());
     Ok(goal.source.0.replace("wwid:naa.b", "data1/disk"))
 }
 
@@ -211,14 +219,15 @@ struct Stage {
 impl Stage {
     fn play(system: &Arc<System>, case: &Case<'_>) -> Result<Cost> {
         let second = if case.has_two_disks { "[[data]]\ndevice = 'data2/disk-part2'\n" } else { "" };
-        let toml = file_of_setup(case.has_ping)? + second + HOOK;
+        let toml = file_of_setup(case.node_count, case.has_ping)? + second + HOOK;
         let nodes = Containers::boot_all(system, text::cluster(&toml)?)?;
         fs::write(nodes.disks.join("cluster.toml"), toml)?;
         let mut stage = Stage { nodes, off: Vec::new(), resets: 0, answers: Arc::default(), client: None };
         let change = if case.is_ours { "" } else { "12? lab whole\n12# lab use_pacemaker\n12: kill\n12: boot" };
         // The heuristic keeps the nodes from their quorum disk until the router answers.
         let router = case.has_ping.then_some("router");
-        for line in change.lines().chain(router).chain(["12? lab whole"]).chain(case.lines.lines()) {
+        let whole = format!("{}? lab whole", &"123"[..case.node_count.into()]);
+        for line in change.lines().chain(router).chain([whole.as_str()]).chain(case.lines.lines()) {
             if !line.is_empty() && (case.is_ours || !line.starts_with('q')) {
                 stage.line(line.trim_start_matches('q')).with_context(|| stage.nodes.disks.display().to_string())?;
             }
@@ -265,7 +274,7 @@ impl Stage {
     fn until(&mut self, within: Duration, condition: impl Fn(&Stage) -> bool) -> Result<bool> {
         let end = Instant::now() + within;
         while Instant::now() < end {
-            NODES.into_iter().try_for_each(|id| self.reset_if_due(id))?;
+            self.nodes.ids().into_iter().try_for_each(|id| self.reset_if_due(id))?;
             if condition(self) {
                 return Ok(true);
             }
@@ -281,7 +290,7 @@ impl Stage {
             let _ = fs::remove_file(switch(id));
         } else if switch(id).exists() || !self.nodes.is_on(id)? {
             self.nodes.kill(id)?;
-            NODES.into_iter().for_each(|id| _ = fs::remove_file(switch(id)));
+            self.nodes.ids().into_iter().for_each(|id| _ = fs::remove_file(switch(id)));
             self.nodes.boot(id)?;
             self.resets += 1;
         }
