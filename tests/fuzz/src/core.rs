@@ -91,7 +91,11 @@ fn event(input: &mut Input<'_>, driver: &mut Driver) {
         return service_event(input, driver);
     }
     if input.skip(DISKS) {
-        let event = if input.flag() { Event::GiveUp(input.u8()) } else { Event::Withdrawn(values::disks(input)) };
+        let event = match input.flag() {
+            true if input.peek() & 0x80 != 0 => Event::WritesGivenUp(input.u8() & 0x7f),
+            true => Event::GiveUp(input.u8()),
+            false => Event::Withdrawn(values::disks(input)),
+        };
         return driver.step(event);
     }
     let peer = peer(input, driver);
@@ -174,6 +178,9 @@ fn lockspaces(input: &mut Input<'_>, driver: &mut Driver, peer: NodeId) {
     match input.below(8) {
         0 => driver.step(Event::LockspaceOnline(name)),
         1 => driver.step(Event::LockspaceOffline { name, failed: false }),
+        2 if input.peek() & 0x80 != 0 => {
+            driver.step(Event::LockspaceUnfenced { name, is_unfenced: input.u8() & 1 != 0 })
+        }
         2 => driver.step(Event::LockspaceGone(name)),
         3 | 4 => {
             let result = if input.u8() < 0xc0 { Ok(()) } else { Err(values::lockspace_error(input)) };

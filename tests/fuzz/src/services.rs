@@ -13,7 +13,8 @@ use crate::input::Input;
 
 const NAMES: [&str; 3] = ["web", "db", "mail"];
 
-/// Three services with different rules, each of a unit and a port.
+/// Three services with different rules, each of a unit and a port. The unit of the last one is exclusive, so a stop that
+/// names a node is a repair of that service.
 pub fn configured() -> Services {
     let resource = |kind| Resource {
         kind,
@@ -29,6 +30,7 @@ pub fn configured() -> Services {
     let mut services = Services::NONE;
     for (index, name) in (0u16..).zip(NAMES) {
         let unit = Kind::Unit(format!("{name}.service").as_str().try_into().expect("short"));
+        let unit = Resource { exclusive: (index == 2).then_some(true), ..resource(unit) };
         assert!(services.push(&Service {
             name: name.try_into().expect("short"),
             nodes: (1..=index as u8).filter_map(NodeId::new).collect(),
@@ -38,7 +40,7 @@ pub fn configured() -> Services {
             disks: None,
             restarts: index,
             restart_window_ms: 10_000,
-            resources: Resources::of(&[unit, Kind::Port(8000 + index)].map(resource)).expect("two fit"),
+            resources: Resources::of(&[unit, resource(Kind::Port(8000 + index))]).expect("two fit"),
         }));
     }
     services
@@ -76,7 +78,7 @@ fn fault(input: &mut Input<'_>) -> Fault {
         Fault::WriteHangs,
         Fault::NoLink,
         Fault::NotRunning,
-        Fault::Upgraded,
+        if code & 0x80 == 0 { Fault::Upgraded } else { Fault::Written },
         Fault::Exit(code),
         Fault::Errno(code),
     ])
