@@ -7,7 +7,7 @@
 
 use std::rc::Rc;
 
-use quorate::base::directives::{Flags, ServiceRequest, Verb};
+use quorate::base::directives::{Directive, Flags, ServiceRequest, Verb};
 use quorate::base::guards::Guarding;
 use quorate::base::service::{Fault, Operation, Outcome, State};
 use quorate::base::{
@@ -36,6 +36,8 @@ struct Budget {
     disk_faults: u8,
     /// Configurations that give the service another name.
     renames: u8,
+    /// Repairs that an operator asks for on the node itself, at any time. If there are any, the service begins stopped.
+    repairs: u8,
     /// The operator's requests, in their order.
     requests: &'static [Verb],
 }
@@ -59,6 +61,8 @@ pub enum Step {
     Boot(usize),
     /// The operator makes the next request on this node.
     Request(usize),
+    /// The operator asks for a repair on this node.
+    Repair(usize),
     /// The node's path to the data disk changes to this state.
     Path(usize, Path),
 }
@@ -93,14 +97,21 @@ struct Machine {
 struct Resource {
     /// From the beginning of a start to the success of a stop.
     active: bool,
+    /// From the beginning of a release to the success of a restore.
+    is_released: bool,
     operation: Option<Operation>,
+    restores: bool,
+    /// The operation is a release for a repair, which starts nothing.
+    lends: bool,
 }
 
 impl Effects for Resource {
-    fn begin(&mut self, _: ServiceId, _: u8, operation: Operation, _: Guarding, _: u32) -> Op {
+    fn begin(&mut self, _: ServiceId, _: u8, operation: Operation, guarding: Guarding, _: u32) -> Op {
         assert!(self.operation.is_none_or(Operation::only_reads), "a start or a stop was abandoned");
         self.operation = Some(operation);
-        self.active |= operation == Operation::Start;
+        (self.restores, self.lends) = (guarding.restores(), guarding == Guarding::ReleaseForRepair);
+        self.active |= operation == Operation::Start && !self.lends;
+        self.is_released |= guarding.releases();
         1
     }
 
@@ -136,6 +147,9 @@ pub fn scenarios() -> Vec<Scenario<World>> {
         scenario("service: 2, failed starts, stops", 2, Budget { failures: 4, boots: 1, ..none }),
         scenario("service: 2, a disk fault", 2, Budget { disk_faults: 1, boots: 1, ..view }),
         scenario("service: 2, a disk fault, a move", 2, Budget { disk_faults: 1, requests: &[Verb::Move], ..none }),
+        scenario("service: 2, a repair, a start", 2, Budget { repairs: 1, requests: &[Verb::Start], ..none }),
+        scenario("service: 2, two repairs", 2, Budget { repairs: 2, ..none }),
+        scenario("service: 2, a repair, a new view", 2, Budget { repairs: 1, ..view }),
         scenario("service: 3, a new view", 3, view),
     ]
 }
@@ -146,6 +160,10 @@ fn id(index: usize) -> NodeId {
 
 impl World {
     fn new(nodes: usize, budget: Budget) -> World {
+        let mut directives = Directives::NONE;
+        if budget.repairs > 0 {
+            directives.set(ServiceId(1), Directive { flags: Flags::STOPPED, ..Directive::NONE });
+        }
         let view = View {
             id: ViewId { term: Term { node: Some(id(0)), ..Term::ZERO }, sequence: 1 },
             members: (0..nodes).map(id).collect(),
@@ -159,7 +177,7 @@ impl World {
             qdisk_uuid: 1,
             config: ConfigStamp { version: 1, digest: 0 },
             config_before: ConfigStamp::NONE,
-            directives: Directives::NONE,
+            directives,
         };
         let machines = (0..nodes).map(|_| Rc::default()).collect();
         let mut world = World { machines, view, has_checks: budget.failures > 0, budget, resets: 0, asked: None };
@@ -281,10 +299,19 @@ impl World {
 
     /// The next request as this node would accept it.
     fn request(&self, node: usize) -> Option<ServiceRequest> {
-        let specs = self.specs(&self.machines[node].view?.0);
-        let request =
-            ServiceRequest { verb: *self.budget.requests.first()?, service: specs[0].id, node: None, force: false };
-        self.machines[node].services.overview(&specs)?.check(request).ok()
+        self.accepted(node, *self.budget.requests.first()?, None)
+    }
+
+    /// Likewise, the request for a repair on this node.
+    fn repair(&self, node: usize) -> Option<ServiceRequest> {
+        self.accepted(node, Verb::Stop, Some(id(node))).filter(|_| self.budget.repairs > 0)
+    }
+
+    fn accepted(&self, by: usize, verb: Verb, node: Option<NodeId>) -> Option<ServiceRequest> {
+        let Machine { services, view, .. } = &*self.machines[by];
+        let specs = self.specs(&view.as_ref()?.0);
+        let request = ServiceRequest { verb, service: specs[0].id, node, force: false };
+        services.overview(&specs)?.check(request).ok().filter(|_| services.pending().is_none())
     }
 
     /// Is this report of one node news to the other?
@@ -302,10 +329,13 @@ impl World {
 
     fn check(&self) -> Result<(), String> {
         let counting = || self.machines.iter().filter(|machine| !machine.fenced);
-        let doing = |operation| counting().any(|machine| machine.resource.operation == Some(operation));
+        let doing = |operation| counting().any(|it| it.resource.operation == Some(operation) && !it.resource.lends);
         let writers = counting().filter(|machine| machine.resource.active || machine.has_stray_writes);
         let broken = match self.asked {
             _ if counting().filter(|machine| machine.resource.active).count() > 1 => "V1: two nodes hold the service",
+            _ if counting().filter(|machine| machine.resource.is_released).count() > 1 => "X5: two nodes have no guard",
+            _ if counting().any(|it| it.resource.active && !it.resource.is_released) => "X5: a mount under its guard",
+            _ if counting().any(|it| it.resource.is_released && !it.services.holds_any()) => "X4: a stop without guard",
             _ if writers.count() > 1 => "V7: a start beside writes that were given up",
             _ if self.resets > 1 => "V3: a second node was reset",
             Some((Verb::Stop | Verb::Freeze, _, true)) if doing(Operation::Start) => "V6: a start after done",
@@ -345,6 +375,7 @@ impl Model for World {
             let knows_activation = machine.view.as_ref().is_some_and(|(_, active)| *active);
             offer(!self.follows(node) || (self.is_active() && !knows_activation), Step::Learn(node));
             offer(self.request(node).is_some(), Step::Request(node));
+            offer(self.repair(node).is_some(), Step::Repair(node));
             offer(budget.views > 0 && node != self.leader(), Step::Lead(node, None));
             for victim in self.members().filter(|victim| *victim != node) {
                 offer(budget.views > 0 || self.machines[victim].off, Step::Lead(node, Some(victim)));
@@ -365,6 +396,8 @@ impl Model for World {
                 self.budget.failures -= u8::from(!good);
                 self.step(node, |Machine { services, resource, .. }, _| {
                     resource.active &= !(resource.operation.take() == Some(Operation::Stop) && good);
+                    resource.is_released &= !(std::mem::take(&mut resource.restores) && good);
+                    resource.lends = false;
                     services.done(1, if good { Outcome::Done } else { Outcome::Failed(Fault::Exit(1)) });
                 });
             }
@@ -399,6 +432,11 @@ impl Model for World {
                 self.asked = Some((request.verb, node, false));
                 self.step(node, |machine, _| machine.services.request(request, 1));
             }
+            Step::Repair(node) => {
+                let request = self.repair(node).expect("it was offered");
+                self.budget.repairs -= 1;
+                self.step(node, |machine, _| machine.services.request(request, 1));
+            }
         }
         self.check()
     }
@@ -416,7 +454,7 @@ impl Model for World {
             || ((flags.contains(Flags::RESET_USED) || is_untried) && !overview.stuck().is_empty())
             || all_fail;
         let as_wanted = match flags.contains(Flags::STOPPED) {
-            true => overview.holders(0).is_empty(),
+            true => reports().all(|report| !report.state.holds() || (report.is_repair() && !report.awaits_check)),
             false => reports().any(|report| report.state == State::Running),
         };
         self.is_active() && overview.behind().is_empty() && (as_wanted || explained)

@@ -168,6 +168,10 @@ pub(super) fn x6_repair_waits_for_a_holder() {
     wait(&mut world, 20 * S);
     assert!(world.report_of(node(3), 0).unwrap().is_repair());
     assert_eq!(world.guard_of(node(3), MOUNT), Guard::Up);
+    let mut ended = world.clone();
+    command(&mut ended, Verb::Start, 0);
+    wait(&mut ended, S);
+    assert_eq!(state_on(&ended, 3), State::Stopped);
     world.repair_resources();
     is_lent(&mut world, 3);
 }
