@@ -44,13 +44,13 @@ unsafe fn size(block: *mut c_void) -> usize {
 // JUSTIFICATION for the four functions: the linker binds calls to them by name.
 // SAFETY: C has no precondition for malloc.
 #[unsafe(no_mangle)]
-extern "C" fn malloc(bytes: usize) -> *mut c_void {
+unsafe extern "C" fn malloc(bytes: usize) -> *mut c_void {
     take(Some(bytes), alloc)
 }
 
 // SAFETY: C has no precondition for calloc; an overflow of the product is refused.
 #[unsafe(no_mangle)]
-extern "C" fn calloc(count: usize, bytes: usize) -> *mut c_void {
+unsafe extern "C" fn calloc(count: usize, bytes: usize) -> *mut c_void {
     take(count.checked_mul(bytes), alloc_zeroed)
 }
 
