@@ -4,7 +4,7 @@
 use std::fs::File;
 use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::drv::sys;
 
@@ -22,6 +22,8 @@ const FEATURE_INCOMPAT_AT: usize = 0x60;
 const INCOMPAT_RECOVER: u32 = 0x4;
 const INCOMPAT_64BIT: u32 = 0x80;
 const INCOMPAT_MMP: u32 = 0x100;
+/// 0 for an external journal.
+const JOURNAL_INODE_AT: usize = 0xe0;
 /// A copy of the journal inode's map of blocks.
 const JOURNAL_MAP_AT: usize = 0x10c;
 const BLOCKS_HIGH_AT: usize = 0x150;
@@ -102,12 +104,18 @@ impl Superblock {
     }
 
     /// True if the journal holds transactions, although this superblock asks for no replay. A mount would erase them.
-    /// `None` if the journal cannot be read.
-    pub fn disowns_journal(&self, path: &Path) -> Option<bool> {
+    /// `None` if the journal cannot be read. `external` finds the device of a journal that has its own.
+    pub fn disowns_journal(&self, path: &Path, external: impl FnOnce() -> Option<PathBuf>) -> Option<bool> {
         if !self.has_journal() || self.word(FEATURE_INCOMPAT_AT) & INCOMPAT_RECOVER != 0 {
             return Some(false);
         }
-        let journal = self.journal_superblock(path)?;
+        let journal = if self.word(JOURNAL_INODE_AT) == 0 {
+            // It follows the block that has the superblock of that device.
+            let block_bytes = self.offset_of(1)?;
+            read_block(&external()?, (SUPERBLOCK_AT / block_bytes + 1) * block_bytes)?
+        } else {
+            self.journal_superblock(path)?
+        };
         Some(u32::from_be_bytes(field(&journal, 0)) == JOURNAL_MAGIC && field(&journal, JOURNAL_START_AT) != [0; 4])
     }
 

@@ -4,7 +4,6 @@
 use std::path::Path;
 
 use super::context::Context;
-use super::device;
 use super::ext4::{Superblock, field, read_block};
 use crate::base::service::Fault;
 
@@ -41,17 +40,15 @@ impl Mmp {
     /// Says what the protection means for the start that follows. Fails if no wait would help.
     pub fn explain(&self, path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
         let (name, node) = (path.display(), &self.node);
-        // On a plain partition nothing else keeps a member from mounting it too.
-        if cx.task.dependent && device::is_logical_volume(path) {
-            cx.note(format_args!(
-                "mmp delays each failover; with an `lvm` resource, `tune2fs -O ^mmp` on {name} is safe"
-            ));
-        }
+        cx.note(format_args!(
+            "mmp delays each failover, and the guards make it needless; `tune2fs -O ^mmp` removes it"
+        ));
         match self.sequence {
             SEQUENCE_CLEAN => {}
             SEQUENCE_FSCK => {
-                let why =
-                    format_args!("mmp: fsck runs on {node}; if it was killed, run `tune2fs -f -E clear_mmp {name}`");
+                let why = format_args!(
+                    "mmp: fsck runs on {node}; if it was killed, run `tune2fs -f -E clear_mmp {name}` in a repair"
+                );
                 return Err(cx.fault(Fault::Busy, why));
             }
             _ => {

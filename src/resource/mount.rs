@@ -543,7 +543,7 @@ pub fn require_no_writer(path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
 
 /// Refuses an ext3 or ext4 whose mount would erase a journal that still has synced files.
 pub fn require_kept_journal(superblock: &Superblock, path: &Path, name: &str, cx: &Context<'_>) -> Result<(), Fault> {
-    match superblock.disowns_journal(path) {
+    match superblock.disowns_journal(path, || parts::on_data_disks(path, cx)?.0.pop()) {
         Some(false) => Ok(()),
         Some(true) => Err(cx.fault(Fault::Unclean, format_args!("a mount would erase the journal of {name}"))),
         None => Err(cx.fault(Fault::MountRefused, format_args!("cannot read the journal of {name}"))),

@@ -324,6 +324,24 @@ fn a_journal_that_the_mount_would_erase_is_kept() {
 }
 
 #[test]
+fn an_external_journal_that_the_mount_would_erase_is_kept() {
+    isolated(|| {
+        for block_bytes in [1024, 4096] {
+            sh("rm -f /run/image /run/journal");
+            let [disk, journal] = ["/run/image", "/run/journal"].map(Disk::new);
+            sh(&format!("mke2fs -q -b {block_bytes} -O journal_dev {}", journal.path));
+            sh(&format!("mkfs.ext4 -q -b {block_bytes} -J device={} {}", journal.path, disk.path));
+            let mut rig = mount_of(&disk, "");
+            rig.task.data.push(text(&journal.path)).unwrap();
+            rig.expect(Start, Done);
+            sh("touch /run/www/synced; sync /run/www/synced; xfs_io -xc shutdown /run/www; umount /run/www");
+            sh("debugfs -w -R 'feature ^needs_recovery' /run/disk");
+            assert!(rig.expect(Start, Failed(Unclean)).contains("would erase the journal"), "{block_bytes}");
+        }
+    });
+}
+
+#[test]
 fn a_journal_that_cannot_be_read_is_not_taken_for_empty() {
     isolated(|| {
         let (rig, _disk) = formatted("");
@@ -415,20 +433,15 @@ fn the_protection_of_ext4_stops_a_second_mount() {
 }
 
 #[test]
-fn the_protection_of_ext4_is_advised_against_only_in_a_volume_group() {
+fn the_protection_of_ext4_is_explained() {
     isolated(|| {
-        let (mut rig, disk) = formatted("");
+        let (mut rig, _disk) = formatted("");
         // The kernel refuses this option before it would wait.
         let Kind::Mount { options, .. } = &mut rig.task.kind else { unreachable!() };
         *options = text("unknown");
         sh("mkfs.ext4 -qF -b 1024 -O mmp /run/disk");
-        (rig.task.dependent, rig.task.emulated) = (true, true);
         let lines = rig.expect(Start, Failed(MountRefused));
-        assert!(lines.contains("kernel: ext4: Unknown parameter 'unknown'") && !lines.contains("mmp"), "{lines}");
-        pretend_mapped(&disk, "LVM-1");
-        assert!(rig.expect(Start, Failed(MountRefused)).contains("tune2fs -O ^mmp"));
-        rig.task.dependent = false;
-        assert!(!rig.expect(Start, Failed(MountRefused)).contains("mmp"));
+        assert!(lines.contains("kernel: ext4: Unknown parameter 'unknown'") && lines.contains("-O ^mmp"), "{lines}");
 
         let block: u64 = sh("dumpe2fs -h /run/disk | sed -n 's/^MMP block number://p'").parse().unwrap();
         let image = File::options().write(true).open("/run/image").unwrap();
