@@ -35,8 +35,12 @@ pub fn identify<'a>(device: &File, name: &str, configured: &'a str, cx: &Context
     let read = sys::drop_block_cache(device.as_fd()).and_then(|()| device.read_at(&mut head, 0));
     read.map_err(|error| cx.cannot("read", name, error))?;
     let found = MAGIC.iter().find(|(_, at, magic)| head[*at..].starts_with(magic)).map(|(kind, ..)| *kind);
-    let unknown =
-        || cx.fault(Fault::Misconfigured, format_args!("no ext4, xfs or btrfs on {name}; format it, or set `type`"));
+    let unknown = || {
+        cx.fault(
+            Fault::Misconfigured,
+            format_args!("no ext4, xfs or btrfs on {name}; format it in a repair, or set `type`"),
+        )
+    };
     if configured.is_empty() { found.ok_or_else(unknown) } else { Ok(configured) }
 }
 

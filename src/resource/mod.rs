@@ -93,8 +93,16 @@ fn operate_mounter(mounter: &dyn Resource, source: Option<&str>, cx: &Context<'_
 fn start(resource: &dyn Resource, cx: &Context<'_>) -> Result<(), Fault> {
     guard::release(cx)?;
     if cx.task.guarding == Guarding::ReleaseForRepair {
-        // Rule X6: the file systems of a group can be reached only while it is active.
-        return if matches!(cx.task.kind, Kind::Lvm(_)) { resource.start(cx) } else { Ok(()) };
+        // Rule X6: the file systems of a group can be reached only while it is active. It may be the group itself that
+        // needs the repair, though.
+        if let Kind::Lvm(group) = &cx.task.kind
+            && resource.start(cx).is_err()
+        {
+            cx.note(format_args!(
+                "the volume group {group} could not be activated; its disks are writable all the same"
+            ));
+        }
+        return Ok(());
     }
     resource.start(cx)?;
     check::await_pass(resource, cx)

@@ -17,6 +17,9 @@ use crate::support::lab::Lab;
 use crate::support::process::{Agent, wait_for, wait_until};
 use crate::support::text::unwrapped;
 
+/// Lets LVM see loop devices, and keeps it out of /etc.
+const LVM: &str = "--config 'devices { use_devicesfile=0 } backup { backup=0 archive=0 }'";
+
 /// A cluster of one node.
 struct Node {
     lab: Lab,
@@ -131,15 +134,14 @@ fn succeeds(commands: &str) -> bool {
 #[test]
 fn x1_all_physical_volumes_of_a_group_are_guarded_and_no_others() {
     isolated(|| {
-        let lvm = "--config 'devices { use_devicesfile=0 } backup { backup=0 archive=0 }'";
         let disks = ["first", "second", "other"].map(|name| Guarded::new(name, "true"));
         let [first, second, other] = disks.each_ref().map(|disk| &disk.0.path);
-        sh(&format!("vgcreate {lvm} --metadatacopies 1 guards-vg {first}; vgcreate {lvm} guards-vg2 {other}"));
-        sh(&format!("vgextend {lvm} --pvmetadatacopies 0 guards-vg {second}"));
+        sh(&format!("vgcreate {LVM} --metadatacopies 1 guards-vg {first}; vgcreate {LVM} guards-vg2 {other}"));
+        sh(&format!("vgextend {LVM} --pvmetadatacopies 0 guards-vg {second}"));
         let mut node = Node::start(&[service(&[obstacle(), resource(Kind::Lvm(text("guards-vg")))])]);
         node.agent.wait_line("gate");
         assert_eq!(disks.each_ref().map(Guarded::is_guarded), [true, true, false]);
-        assert!(!succeeds(&format!("vgchange {lvm} --addtag mine guards-vg")));
+        assert!(!succeeds(&format!("vgchange {LVM} --addtag mine guards-vg")));
     });
 }
 
@@ -317,6 +319,20 @@ fn x6_a_repair_ends_only_after_its_last_writer() {
         assert!(!disk.has_flag() && !succeeds("mountpoint /run/www"));
         drop(program);
         wait_until("the service runs", || succeeds("mountpoint /run/www"));
+    });
+}
+
+#[test]
+fn x6_a_group_that_cannot_be_activated_can_be_repaired() {
+    isolated(|| {
+        let [first, second] = ["first", "second"].map(|name| Guarded::new(name, "true"));
+        sh(&format!("vgcreate {LVM} broken-vg {} {}; wipefs -a /run/second", first.0.path, second.0.path));
+        let node = Node::start(&[service(&[resource(Kind::Lvm(text("broken-vg")))])]);
+        node.wait_says("services", "cannot run");
+        node.run("service stop web --yes");
+        assert!(first.is_guarded());
+        node.run("service repair web");
+        sh(&format!("vgreduce {LVM} --removemissing broken-vg"));
     });
 }
 
