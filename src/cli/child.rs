@@ -91,7 +91,9 @@ impl ChildCommand {
             [task @ ("own-keys" | "clear-keys"), device, cluster] if let Ok(id) = cluster.parse() => {
                 return finish("quorate", pr::own_keys(device.as_ref(), ClusterId(id), task == "clear-keys"));
             }
-            ["forget-mounts"] => return exit_of("take the shared lines out of /etc/fstab", fstab::forget()),
+            ["forget-mounts"] => {
+                return exit_of("give the shared file systems up", fstab::forget().and_then(|()| lift_guards()));
+            }
             ["initiator", ref arguments @ ..] => return initiator::serve(arguments),
             ["resource"] if resource::serve() => return Exit::Ok,
             _ => return Exit::Usage,

@@ -56,6 +56,8 @@ fn is_bare_and_local(directory: &Path) -> bool {
     is_it
 }
 
+/// Empty directories hide nothing, and a package may need them.
 fn has_files(directory: &Path) -> bool {
-    std::fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_some())
+    let mut entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.any(|entry| entry.file_type().is_ok_and(|kind| !kind.is_dir()) || has_files(&entry.path()))
 }
