@@ -46,6 +46,8 @@ pub struct Service {
     /// Locked during all work for the service, which may hang.
     turn: Mutex<()>,
     findings: Mutex<Findings>,
+    /// The devices that this node has been free to write since the last restore, with the digests of their sources.
+    released: Mutex<Vec<(u32, Device)>>,
 }
 
 #[derive(Default)]
@@ -78,6 +80,12 @@ impl Service {
 
     pub fn lacks_a_device(&self) -> bool {
         self.has(|finding| finding.lacks_a_device)
+    }
+
+    fn note_released(&self, source: u32, device: &Device) {
+        let mut released = self.released.lock().unwrap();
+        released.retain(|(_, known)| known.id != device.id && !device::is_gone(known.id));
+        released.push((source, device.clone()));
     }
 
     /// Nothing counts as well before it was seen.
@@ -221,7 +229,8 @@ impl Work<'_> {
     }
 
     fn release(&self) -> Verdict {
-        let devices = all_of(&self.find_all(Search::Quick));
+        let found = self.find_all(Search::Quick);
+        let devices = all_of(&found);
         if let Some(overlap) = self.overlap(&devices) {
             return Verdict::Overlaps(overlap);
         }
@@ -236,6 +245,12 @@ impl Work<'_> {
         }
         self.look_at_system(&devices);
         self.service.findings.lock().unwrap().sources = Some(BTreeMap::new());
+        self.note_released(&found);
+        for entry in &entries {
+            if let Some(source) = entry.source() {
+                self.service.note_released(source, &entry.device);
+            }
+        }
         gravest(entries.iter().map(|entry| match entry.lift() {
             // The start will miss the device, unless it is one leg of a mirror.
             Err(error) if !device::is_unreachable(&error) => {
@@ -245,8 +260,30 @@ impl Work<'_> {
         }))
     }
 
+    fn note_released(&self, found: &[Found]) {
+        for ((_, source), found) in self.guarded.sources.iter().zip(found) {
+            found.devices.iter().for_each(|device| self.service.note_released(digest(source), device));
+        }
+    }
+
+    /// The devices of a source that this node has used. A program keeps one open when udev removes its name.
+    fn find_used(&self, source: &Source) -> Found {
+        let mut found = self.find(source, Search::AfterUse);
+        if !found.is_incomplete {
+            return found;
+        }
+        let released = self.service.released.lock().unwrap().clone();
+        for (_, device) in released.into_iter().filter(|(of, _)| *of == digest(source)) {
+            let is_found = found.devices.iter().any(|known| known.id == device.id);
+            if !is_found && !device::is_gone(device.id) && !self.disks.withdraw(&device.path) {
+                found.devices.push(device);
+            }
+        }
+        found
+    }
+
     fn restore(&self, spares_writers: bool) -> Verdict {
-        let found = self.find_all(Search::AfterUse);
+        let found: Vec<Found> = self.guarded.sources.iter().map(|(_, source)| self.find_used(source)).collect();
         let devices = all_of(&found);
         if spares_writers {
             let is_open = |device: &&Device| !device::is_read_only(&device.path);
@@ -256,6 +293,9 @@ impl Work<'_> {
             }
         }
         let verdict = self.raise_all(&found);
+        if verdict == Verdict::Done {
+            self.service.released.lock().unwrap().clear();
+        }
         self.look_at_system(&devices);
         verdict
     }
@@ -264,6 +304,8 @@ impl Work<'_> {
         let found = self.find_all(if self.is_released() { Search::Quick } else { Search::Fresh });
         if self.is_released() {
             self.service.findings.lock().unwrap().sources = Some(BTreeMap::new());
+            // A new keeper has seen no release, and neither has one whose service was adopted.
+            self.note_released(&found);
         } else {
             self.raise_all(&found);
         }
