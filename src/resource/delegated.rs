@@ -6,6 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
+use rustix::io::Errno;
 use rustix::process::Signal;
 
 use super::context::{Context, Resource};
@@ -14,6 +15,7 @@ use super::io_errors::{ErrorSources, Witness};
 use super::task::DiskWork;
 use super::{device, mount, mount_point, unit, users};
 use crate::base::service::{Fault, Outcome};
+use crate::config::service::Kind;
 use crate::drv::mount::MountTable;
 
 /// The other program, and what it mounts.
@@ -59,6 +61,32 @@ impl DelegatedMount<'_> {
         (was_mounted && !mount::is_free(&path, cx)).then_some(path)
     }
 
+    /// Rule X6: unmounts what the operator has mounted, once it has no users. The other program would kill them.
+    fn end_mounts_of_repair(&self, cx: &Context<'_>) -> Result<(), Fault> {
+        while let Some(Mounted { id, directory, .. }) = self.device(cx).and_then(|path| mounts_of(&path).pop()) {
+            if mount_point::unmount(&directory, &id).is_err() && !cx.may_retry() {
+                return Err(cx.fault(Fault::Busy, format_args!("{} is still in use", directory.display())));
+            }
+        }
+        Ok(())
+    }
+
+    /// mount(8) would mount a write-protected device read-only, and report success.
+    fn require_writable(&self, cx: &Context<'_>) -> Result<(), Fault> {
+        let Some(path) = self.device(cx).filter(|path| mount::is_write_protected(path, cx)) else { return Ok(()) };
+        if self.options(cx).split(',').any(|option| option == "ro") {
+            return Ok(());
+        }
+        Err(cx.cannot("write to", &path.to_string_lossy(), Errno::ROFS.into()))
+    }
+
+    fn options(&self, cx: &Context<'_>) -> String {
+        match &cx.task.kind {
+            Kind::Unit(name) => unit::what_is_mounted_by(name).unwrap_or_default().1,
+            kind => kind.file_system_parameter("options").unwrap_or_default().into(),
+        }
+    }
+
     /// Rule V7: calls `look` with the places that know of failed writes, if the device is mounted for writing.
     fn with_errors(&self, cx: &Context<'_>, look: impl FnOnce(&ErrorSources<'_>)) {
         let Some(device) = self.device(cx) else { return };
@@ -81,12 +109,14 @@ impl Resource for DelegatedMount<'_> {
     }
 
     fn foresee(&self, cx: &Context<'_>) -> Result<(), Fault> {
+        self.require_writable(cx)?;
         self.mounter.foresee(cx)
     }
 
     fn start(&self, cx: &Context<'_>) -> Result<(), Fault> {
         if let Some(path) = self.device(cx).filter(|path| mounts_of(path).is_empty()) {
             mount::require_no_writer(&path, cx)?;
+            self.require_writable(cx)?;
             if let Some(superblock) = Superblock::read(&path)
                 && mount::is_free(&path, cx)
             {
@@ -110,13 +140,25 @@ impl Resource for DelegatedMount<'_> {
         self.mounter.check(cx)
     }
 
+    fn test_writes(&self, cx: &Context<'_>) -> Outcome {
+        let mounted = self.device(cx).and_then(|path| mounts_of(&path).into_iter().next()).filter(|it| !it.read_only);
+        mounted
+            .and_then(|it| mount_point::root(&it.directory, &it.id))
+            .map_or(Outcome::Done, |root| mount::test_write(&root))
+    }
+
     fn stop(&self, cx: &Context<'_>) -> Result<(), Fault> {
+        if cx.task.is_in_repair {
+            self.end_mounts_of_repair(cx)?;
+        }
         self.with_errors(cx, |errors| cx.on_disk(DiskWork::WriteBack, || errors.flush(cx)));
         let witness = Witness::open(device::held(cx).as_deref());
         self.mounter.stop(cx)?;
         while let Some(path) = self.kept_device(cx) {
             let number = device::number(&path).unwrap_or_default();
-            users::signal_in_user_namespaces(&number, Signal::KILL, cx);
+            if !cx.task.is_in_repair {
+                users::signal_in_user_namespaces(&number, Signal::KILL, cx);
+            }
             if !cx.may_retry() {
                 mount::require_no_writer(&path, cx)?;
                 let user = users::in_other_namespace(&number).map(|name| format!("the mount namespace of {name}"));

@@ -337,6 +337,8 @@ impl Mount<'_> {
         let Some(path) = named.or_else(|| mounts.first().map(|mounted| mounted.source.clone())) else { return Ok(()) };
         let mut signal = Some(Signal::TERM);
         loop {
+            // Rule X6: the user may be a restore from a backup, which would leave half of the files.
+            signal.take_if(|_| cx.task.is_in_repair);
             self.unmount_all(&mounts, signal, cx);
             mounts = self.mounts(cx)?;
             if mounts.is_empty() && is_free(&path, cx) {
@@ -453,12 +455,7 @@ impl Resource for Mount<'_> {
         if mounted.read_only {
             return Outcome::Done;
         }
-        match write_block(&root) {
-            Ok(()) => Outcome::Done,
-            // The driver has no such files, or the directory is protected. That says nothing about the service's files.
-            Err(Errno::OPNOTSUPP | Errno::PERM | Errno::ACCESS) => Outcome::Done,
-            Err(errno) => Outcome::Warning(Fault::WriteFailed(errno.raw_os_error() as u8)),
-        }
+        test_write(&root)
     }
 
     fn stop(&self, cx: &Context<'_>) -> Result<(), Fault> {
@@ -476,6 +473,16 @@ impl Resource for Mount<'_> {
         self.release(mounts, cx)?;
         witness.confirm(self.device, cx);
         Ok(())
+    }
+}
+
+/// Rule S11: the result of a write to the file system with this root.
+pub fn test_write(root: &OwnedFd) -> Outcome {
+    match write_block(root) {
+        Ok(()) => Outcome::Done,
+        // The driver has no such files, or the directory is protected. That says nothing about the service's files.
+        Err(Errno::OPNOTSUPP | Errno::PERM | Errno::ACCESS) => Outcome::Done,
+        Err(errno) => Outcome::Warning(Fault::WriteFailed(errno.raw_os_error() as u8)),
     }
 }
 
@@ -525,7 +532,7 @@ pub fn is_free(path: &Path, cx: &Context<'_>) -> bool {
 }
 
 /// Under the flag of its guard, only the disk can tell.
-fn is_write_protected(path: &Path, cx: &Context<'_>) -> bool {
+pub fn is_write_protected(path: &Path, cx: &Context<'_>) -> bool {
     if guard::has_flag(path, cx) {
         return SgDisk::open(path).is_ok_and(|disk| disk.is_write_protected(ASK_DISK_MS) == Some(true));
     }

@@ -61,6 +61,8 @@ pub struct Task {
     pub exclusive: bool,
     /// See `Supervised::is_forgotten`.
     pub is_forgotten: bool,
+    /// See `Supervised::is_in_repair`.
+    pub is_in_repair: bool,
     /// If this check of a mount passes, the process goes on with a test write, and sends a second outcome for that.
     pub tests_writes: bool,
     /// Time between two checks.

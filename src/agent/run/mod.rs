@@ -153,6 +153,8 @@ pub struct Agent {
     pause_until_ms: Option<u64>,
     /// The kernel's counters of writes were saved before this node said that it writes no more.
     has_counted_writes: bool,
+    /// The last version of the configuration beside which no member has held a service of an earlier one.
+    settled_version: u32,
     /// Set once the node has left, if it has guards to lift.
     key_watch: Option<KeyWatch>,
     /// When the node left the cluster.
@@ -266,6 +268,7 @@ impl Agent {
             gossip,
             look_ms: now_ms,
             left_file,
+            settled_version: cluster.version,
             cluster,
             data_names,
             installed: Installed::start(config_path, configs.running_fingerprint())?,

@@ -38,7 +38,13 @@ impl Agent {
             _ => Claims::Kept,
         };
         let has_left = self.key_watch.as_mut().is_some_and(|watch| watch.turn(now_ms, disks));
-        let phase = Phase { claims, is_up: matches!(self.host, Host::Up | Host::Down(_)), has_left };
+        if self.settled_version != self.cluster.version
+            && self.node.service_overview().is_some_and(|it| it.has_only(self.cluster.version))
+        {
+            self.settled_version = self.cluster.version;
+        }
+        let keeps_former = self.settled_version != self.cluster.version;
+        let phase = Phase { claims, keeps_former, is_up: matches!(self.host, Host::Up | Host::Down(_)), has_left };
         // The withdrawal of an emulated disk claims nothing.
         let withdrawn = if self.emulated { DiskSet::EMPTY } else { self.node.withdrawals().disks };
         self.resources.guard(now_ms, &self.cluster, phase, withdrawn, |index| disks.infos()[index].device.to_string());

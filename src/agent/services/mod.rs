@@ -18,9 +18,9 @@ use crate::base::limits::SERVICES_MAX;
 use crate::base::{DiskSet, NodeId, ServiceId};
 use crate::cluster::event::{Action, Event};
 use crate::cluster::services::Supervised;
-use crate::config::service::{Kind, Required, Service};
+use crate::config::service::{Kind, Required, Resource, Service};
 use crate::config::{Cluster, defaults};
-use crate::resource::guard::wishes::{Guarded, Phase};
+use crate::resource::guard::wishes::{Guarded, Phase, Source};
 use crate::resource::required;
 use crate::resource::task::Task;
 use crate::resource::unit::{self, Unit};
@@ -90,7 +90,7 @@ impl Resources {
             }
             if let Some(runner) = self.runners.iter_mut().find(|runner| runner.service == id) {
                 (runner.is_starting, runner.is_forgotten) = (supervised.is_starting, supervised.is_forgotten);
-                runner.is_released = supervised.is_released;
+                (runner.is_released, runner.is_in_repair) = (supervised.is_released, supervised.is_in_repair);
             }
         }
         self.reload_systemd();
@@ -218,8 +218,8 @@ impl Resources {
         if std::mem::replace(&mut self.guarded_for, wanted) != wanted {
             // A new service may wait for the room of one that is still stopping.
             let newer = cluster.services.iter().filter(|service| self.index(service.id()).is_none());
-            let supervised = self.services.iter().filter_map(|(service, _)| Guarded::of(service));
-            let services = supervised.chain(newer.filter_map(|service| Guarded::of(&service))).collect();
+            let supervised = self.services.iter().filter_map(|(service, _)| Guarded::on(self.node, service));
+            let services = supervised.chain(newer.filter_map(|service| Guarded::on(self.node, &service))).collect();
             let data = cluster.data.iter().map(|disk| disk.device.to_string()).collect();
             self.guards.wish(services, data, withdrawn.iter().map(name_of).collect(), phase);
         }
@@ -262,7 +262,8 @@ impl Resources {
                 trust_stop: resource.trust_stop,
                 exclusive: resource.exclusive.unwrap_or_else(|| defaults::exclusive(&resource.kind)),
                 is_forgotten: runner.is_forgotten,
-                tests_writes: matches!(resource.kind, Kind::Mount { .. }) && runner.is_write_due(job, now_ms),
+                is_in_repair: runner.is_in_repair,
+                tests_writes: has_file_system(&resource) && runner.is_write_due(job, now_ms),
                 check_ms: resource.check_ms,
                 limit_ms: job.deadline.left_ms(),
                 lease_ms,
@@ -300,6 +301,11 @@ impl Resources {
     pub fn descriptors(&self) -> impl Iterator<Item = PollFd<'_>> {
         self.runners.iter().filter_map(Runner::descriptor).chain(self.guards.descriptor())
     }
+}
+
+fn has_file_system(resource: &Resource) -> bool {
+    matches!(resource.kind, Kind::Mount { .. })
+        || Source::of(resource).is_some_and(|it| !matches!(it, Source::Group(_)))
 }
 
 /// The systemd units that a resource guards or requires.

@@ -45,6 +45,7 @@ pub struct Runner {
     pub is_starting: bool,
     pub is_forgotten: bool,
     pub is_released: bool,
+    pub is_in_repair: bool,
     /// By resource: the socket that keeps a port from other users.
     ports: [Option<OwnedFd>; RESOURCES_MAX],
     /// By resource: the findings of its operations.

@@ -156,6 +156,11 @@ impl Overview<'_> {
         self.view.members.iter().filter_map(|node| Some((node, self.reports[node.index()].as_ref()?.outdated?)))
     }
 
+    /// Is it known that no member holds a service by another configuration than this one?
+    pub fn has_only(&self, version: u32) -> bool {
+        self.view.config.version == version && self.behind().is_empty() && self.all_outdated().next().is_none()
+    }
+
     /// Those of them that name this service.
     pub fn outdated(&self, service: ServiceId) -> NodeSet {
         self.all_outdated().filter(|(_, (id, _))| *id == service).map(|(node, _)| node).collect()

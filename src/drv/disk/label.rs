@@ -34,6 +34,8 @@ const ALIGN_BYTES: u64 = 4096;
 pub struct Label {
     /// It is a quorum disk, or has a cluster file system.
     pub is_for_all_nodes: bool,
+    /// It has a table of partitions, and nothing else.
+    pub is_partitioned: bool,
     /// The UUID of its btrfs, ext4 or external journal.
     pub id: Option<[u8; 16]>,
     /// The devices without which its file system cannot be mounted.
@@ -69,7 +71,8 @@ impl Label {
         let found = at_start(&head);
         let has = |signature| found.contains(&signature);
         let is_for_all_nodes = [Signature::Quorate, Signature::Gfs2, Signature::Ocfs2].into_iter().any(has);
-        let mut label = Label { is_for_all_nodes, ..Label::default() };
+        let is_partitioned = !found.is_empty() && found.iter().all(|it| matches!(it, Signature::Gpt | Signature::Mbr));
+        let mut label = Label { is_for_all_nodes, is_partitioned, ..Label::default() };
         if has(Signature::Btrfs) {
             label.id = field(&head, BTRFS_FSID_AT);
             let count = number(&head, BTRFS_DEVICES_AT).filter(|count| *count > 1);

@@ -75,10 +75,13 @@ fn split(dir: &Path) -> (PathBuf, Option<String>) {
 
 /// True for a disk or a map that has partitions.
 pub fn has_partitions(path: &Path) -> bool {
-    in_sysfs(path).is_ok_and(|dir| {
-        entries(&dir).any(|entry| entry.join("partition").exists())
-            || entries(&dir.join("holders")).any(|holder| is_mapped_partition(&holder))
-    })
+    let has_own = in_sysfs(path).is_ok_and(|dir| entries(&dir).any(|entry| entry.join("partition").exists()));
+    has_own || has_mapped_partitions(path)
+}
+
+/// True for a map whose partitions have claimed it.
+pub fn has_mapped_partitions(path: &Path) -> bool {
+    in_sysfs(path).is_ok_and(|dir| entries(&dir.join("holders")).any(|holder| is_mapped_partition(&holder)))
 }
 
 /// True for a device that is activated and deactivated on demand: a logical volume, a RAID, an encrypted device.

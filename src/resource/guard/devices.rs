@@ -85,19 +85,17 @@ impl Finder {
     }
 
     fn add_file_system(&'static self, device: Device, disks: &Disks, search: Search, found: &mut Found) {
-        // The flag of a disk holds for all its partitions, of which one may be the quorum disk.
-        if place::has_partitions(&device.path) {
-            return;
-        }
         match self.labels.of(std::slice::from_ref(&device), search != Search::Quick).remove(0) {
-            Known::Label(label) if label.is_for_all_nodes => return,
+            // The flag of a disk holds for all its partitions, of which one may be the quorum disk. The kernel's list of
+            // them may be outdated, if another node has wiped the disk.
+            Known::Label(label) if label.is_for_all_nodes || label.is_partitioned => return,
             Known::Label(label) => {
                 if let Some(needs) = label.needs {
                     let all = self.labelled(disks.devices(true), search);
                     found.devices.extend(all.filter(|(_, label)| label.id == Some(needs.id)).map(|(part, _)| part));
                 }
             }
-            _ if search == Search::AfterUse => {}
+            _ if search == Search::AfterUse && !place::has_partitions(&device.path) => {}
             unknown => {
                 found.is_incomplete = true;
                 found.late = matches!(unknown, Known::Late).then_some(device.path).or(found.late.take());
@@ -125,10 +123,24 @@ impl Finder {
 
     fn labelled(&'static self, devices: Vec<Device>, search: Search) -> impl Iterator<Item = (Device, Arc<Label>)> {
         let labels = self.labels.of(&devices, search != Search::Quick);
-        devices.into_iter().zip(labels).filter_map(|(device, known)| match known {
-            Known::Label(label) => Some((device, label)),
-            Known::Late | Known::Unreadable => None,
-        })
+        let mut all: Vec<_> = devices
+            .into_iter()
+            .zip(labels)
+            .filter_map(|(device, known)| match known {
+                Known::Label(label) => Some((device, label)),
+                Known::Late | Known::Unreadable => None,
+            })
+            .collect();
+        // What the kernel still lists as partitions of a disk that is used whole has only remains.
+        let is_used_whole = |(disk, label): &&(Device, Arc<Label>)| {
+            (label.id.is_some() || label.volume.is_some()) && place::has_partitions(&disk.path)
+        };
+        let whole: Vec<_> =
+            all.iter().filter(is_used_whole).map(|(disk, _)| (disk.id, Place::of(&disk.path))).collect();
+        all.retain(|(device, _)| {
+            whole.iter().all(|(id, place)| *id == device.id || !place.overlaps(&Place::of(&device.path)))
+        });
+        all.into_iter()
     }
 
     /// The devices that a service names. This reads no disk.
@@ -213,7 +225,7 @@ impl Disks {
     /// All devices on the data disks. An open logical volume cannot be deactivated, so they count only if asked for.
     fn devices(&self, with_logical_volumes: bool) -> Vec<Device> {
         let mut paths = scan::all_devices();
-        paths.retain(|path| self.cover(path) && !place::has_partitions(path));
+        paths.retain(|path| self.cover(path));
         paths.retain(|path| with_logical_volumes || !device::is_logical_volume(path));
         paths.into_iter().filter_map(Device::at).collect()
     }

@@ -184,6 +184,7 @@ impl Keeper {
     /// Lifts the guards that no service wants. `knows_all`: each service has just claimed those that it does.
     fn tidy(&'static self, knows_all: bool, until: Instant) {
         let wishes = self.wishes();
+        let knows_all = knows_all && !wishes.phase.keeps_former;
         self.services.lock().unwrap().retain(|id, _| wishes.services.iter().any(|service| service.id == *id));
         let sources = || wishes.services.iter().flat_map(|service| &service.sources);
         // An inherited flag may be that of a device whose name is missing.

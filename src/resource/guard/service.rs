@@ -178,15 +178,15 @@ impl Work<'_> {
     fn raise(&self, source: &Source, found: &Found) -> Verdict {
         let (table, digest) = (&self.guards.table, digest(source));
         let mut verdicts = Vec::new();
-        for device in found.devices.iter().filter(|device| !self.is_in_use_by_another(device)) {
+        for device in found.devices.iter().filter(|device| !self.is_in_use_by_another(source, device)) {
             verdicts.push(table.entry(device).raise(digest, self.wishes.phase.claims));
         }
         for entry in table.entries().iter().filter(|entry| entry.source() == Some(digest)) {
             if found.devices.iter().any(|device| device.id == entry.device.id) {
                 continue;
             }
-            // udev removes the names of a disk that fails, and the device stays.
-            if !found.is_incomplete {
+            // Only the disks can say that a device has left. The owner may have mounted it under an earlier name.
+            if matches!(source, Source::Group(_)) && !found.is_incomplete {
                 entry.lift_for(digest);
             } else if !device::is_gone(entry.device.id) && !self.disks.withdraw(&entry.device.path) {
                 verdicts.push(entry.raise(digest, self.wishes.phase.claims));
@@ -199,10 +199,13 @@ impl Work<'_> {
     }
 
     /// Rule X7: of two services that overlap, the one that runs goes on.
-    fn is_in_use_by_another(&self, device: &Device) -> bool {
-        let finder = &self.guards.finder;
+    fn is_in_use_by_another(&self, source: &Source, device: &Device) -> bool {
+        let has_it = |other: &Guarded| {
+            other.sources.iter().any(|(_, theirs)| theirs == source)
+                || self.guards.finder.is_device_of(&device.path, other)
+        };
         let mut others = self.wishes.services.iter().filter(|other| other.id != self.guarded.id);
-        others.any(|other| self.wishes.released.contains(&other.id) && finder.is_device_of(&device.path, other))
+        others.any(|other| self.wishes.released.contains(&other.id) && has_it(other))
     }
 
     fn raise_all(&self, found: &[Found]) -> Verdict {
@@ -225,7 +228,12 @@ impl Work<'_> {
         if let Some(findings) = &mut self.service.findings.lock().unwrap().sources {
             findings.insert(position, Finding::of(&verdict, &found));
         }
-        self.overlap(&found.devices).map_or(verdict, Verdict::Overlaps)
+        match self.overlap(&found.devices) {
+            Some(overlap) => Verdict::Overlaps(overlap),
+            // Rule S12: it can write nothing, but would fail a failover to this node.
+            None if verdict == Verdict::Done => writer_of(&paths_of(&found.devices)).unwrap_or(verdict),
+            None => verdict,
+        }
     }
 
     fn release(&self) -> Verdict {
@@ -269,7 +277,7 @@ impl Work<'_> {
     /// The devices of a source that this node has used. A program keeps one open when udev removes its name.
     fn find_used(&self, source: &Source) -> Found {
         let mut found = self.find(source, Search::AfterUse);
-        if !found.is_incomplete {
+        if matches!(source, Source::Group(_)) && !found.is_incomplete {
             return found;
         }
         let released = self.service.released.lock().unwrap().clone();
@@ -297,7 +305,11 @@ impl Work<'_> {
             self.service.released.lock().unwrap().clear();
         }
         self.look_at_system(&devices);
-        verdict
+        match verdict {
+            // No node is reset under a program such as fsck.
+            Verdict::Held(_) => writer_of(&paths_of(&devices)).unwrap_or(verdict),
+            _ => verdict,
+        }
     }
 
     fn refresh(&self) -> Verdict {
@@ -321,8 +333,7 @@ impl Work<'_> {
         }
         let hides_files = directories::protect(self.guarded, self.wishes);
         let text = String::from_utf8_lossy_owned(std::fs::read(FILE).unwrap_or_default());
-        let paths: Vec<PathBuf> = devices.iter().map(|device| device.path.clone()).collect();
-        let fstab = fstab::line_for(&text, self.guarded, &paths);
+        let fstab = fstab::line_for(&text, self.guarded, &paths_of(devices));
         self.service.findings.lock().unwrap().flaws = Flaws { hides_files, fstab, is_unguarded: false };
     }
 }
@@ -337,6 +348,10 @@ fn all_of(found: &[Found]) -> Vec<Device> {
     found.iter().flat_map(|found| found.devices.clone()).collect()
 }
 
+fn paths_of(devices: &[Device]) -> Vec<PathBuf> {
+    devices.iter().map(|device| device.path.clone()).collect()
+}
+
 /// A holder counts most, because it may be writing.
 fn gravest(verdicts: impl IntoIterator<Item = Verdict>) -> Verdict {
     let faults = verdicts.into_iter().filter(|verdict| *verdict != Verdict::Done);
@@ -345,6 +360,7 @@ fn gravest(verdicts: impl IntoIterator<Item = Verdict>) -> Verdict {
 
 /// A program or a loop device that could write to one of these devices if it had no flag.
 fn writer_of(paths: &[PathBuf]) -> Option<Verdict> {
+    paths.first()?;
     let (writer, path) = users::writer_of(paths).or_else(|| claim::writing_loop_device(paths))?;
     Some(Verdict::Written(format!("{writer} has {} open for writing", path.display())))
 }

@@ -145,7 +145,7 @@ impl Entry {
     fn raise_locked(&self, state: &mut State, claims: Claims) -> io::Result<()> {
         let path = &self.device.path;
         // A claim would keep a volume from being deactivated, and no table of partitions can take its flag away.
-        let keeps_claim = claims == Claims::Kept && !place::is_volume(path);
+        let keeps_claim = claims == Claims::Kept && !place::is_volume(path) && !place::has_mapped_partitions(path);
         state.is_drained &= device::is_read_only(path);
         // Even a short claim could make that of a command fail.
         let result = if keeps_claim || !state.is_drained { self.claim_and_flag(state, claims) } else { Ok(()) };
@@ -159,7 +159,9 @@ impl Entry {
         let path = &self.device.path;
         if state.claim.is_none() {
             let file = match open(path, libc::O_EXCL) {
-                Err(error) if is_busy(&error) && claims == Claims::OfAgent => open(path, 0),
+                Err(error) if is_busy(&error) && (claims == Claims::OfAgent || place::has_mapped_partitions(path)) => {
+                    open(path, 0)
+                }
                 // Under its flag the device has no writer, whoever has taken the claim while the keeper had none.
                 Err(error) if is_busy(&error) && state.is_drained => return Ok(()),
                 file => file,

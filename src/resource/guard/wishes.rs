@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::ServiceId;
 use crate::base::guards::Flaws;
+use crate::base::{NodeId, ServiceId};
 use crate::config::defaults;
 use crate::config::service::{Kind, Resource, Service};
 use crate::resource::device::path_of_source;
@@ -42,6 +42,8 @@ pub struct Phase {
     pub claims: Claims,
     /// The root disk is mounted, and writable.
     pub is_up: bool,
+    /// Some member may still hold a service by an earlier configuration, whose guards must stay.
+    pub keeps_former: bool,
     /// The node has left, and its key is gone.
     pub has_left: bool,
 }
@@ -116,6 +118,13 @@ impl Guarded {
         self.sources
             .iter()
             .filter_map(|(_, source)| if let Source::Group(name) = source { Some(&**name) } else { None })
+    }
+
+    /// As `of`, for this node. If the service can never run there, a directory of the same name is the node's own.
+    pub fn on(node: NodeId, service: &Service) -> Option<Guarded> {
+        let mut guarded = Guarded::of(service)?;
+        guarded.directories.retain(|_| service.nodes.is_empty() || service.nodes.contains(&node));
+        Some(guarded)
     }
 
     /// `None` for a service without devices.

@@ -165,6 +165,7 @@ impl Rig {
             limit_ms: 0,
             exclusive: false,
             is_forgotten: false,
+            is_in_repair: false,
             guarding: Guarding::Keep,
             keeper: None,
             tests_writes: false,

@@ -445,7 +445,8 @@ fn the_units_of_the_configuration_have_a_drop_in() {
         let mut follow = |cluster: &Cluster| {
             let spec = &ServiceSpec::of(&cluster.services.iter().next().unwrap(), cluster);
             resources.follow(
-                [Supervised { spec, is_starting: false, is_forgotten: false, is_released: false }].into_iter(),
+                [Supervised { spec, is_starting: false, is_forgotten: false, is_released: false, is_in_repair: false }]
+                    .into_iter(),
                 &next,
             );
         };

@@ -84,6 +84,8 @@ pub struct Supervised<'a> {
     pub is_forgotten: bool,
     /// The agent must not put the guards of its devices up: an operation has begun to lift them (rule X5).
     pub is_released: bool,
+    /// A stop must wait for the users of its file systems, and end none of them (rule X6).
+    pub is_in_repair: bool,
 }
 
 /// The failures of a service on this node.
@@ -271,6 +273,7 @@ impl Instance {
             is_starting: self.state == State::Starting,
             is_forgotten: self.is_forgotten,
             is_released: self.guard != Guard::Up,
+            is_in_repair: self.repair.is_some(),
         }
     }
 
