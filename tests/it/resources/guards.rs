@@ -3,7 +3,7 @@
 
 use std::fs::{self, File};
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::process::Command;
 
 use quorate::api::socket;
@@ -12,7 +12,7 @@ use quorate::resource::guard::client::announce_devices;
 
 use super::agent::{resource, service};
 use super::mounts::Disk;
-use super::rig::{Background, exists, isolated, read, sh, text};
+use super::rig::{Background, exists, isolated, read, script, sh, text};
 use crate::support::lab::Lab;
 use crate::support::process::{Agent, wait_for, wait_until};
 use crate::support::text::unwrapped;
@@ -67,6 +67,15 @@ impl Node {
     fn keeper(&self) -> String {
         let find = format!("pgrep --parent {} --full guard-devices || true", self.agent.child.id());
         wait_for("a keeper", || Some(sh(&find)).filter(|pid| !pid.is_empty()).ok_or(()))
+    }
+
+    /// Returns after a whole round of the keeper.
+    fn look(&self) {
+        announce_devices(&socket::path(&self.lab.socket(1))).unwrap();
+    }
+
+    fn directory_of_keeper(&self) -> String {
+        format!("{}.guards", socket::path(&self.lab.socket(1)).display())
     }
 
     fn apply(&self, services: &[Service]) -> (Option<i32>, String, String) {
@@ -163,6 +172,51 @@ fn x1_a_cluster_file_system_is_never_guarded() {
 }
 
 #[test]
+fn x1_a_shared_group_is_never_guarded() {
+    isolated(|| {
+        let disks = ["own", "shared"].map(|name| Guarded::new(name, "true"));
+        let [own, shared] = disks.each_ref().map(|disk| &disk.0.path);
+        sh(&format!("vgcreate {LVM} own-vg {own}; vgcreate {LVM} --systemid dlm shared-vg {shared}"));
+        // LVM makes a shared group only with a lock manager.
+        sh("head -c 1M /run/shared | sed s/system_id/lock_type/ >/run/head");
+        sh("dd if=/run/head of=/run/shared conv=fsync status=none");
+        let [own, shared] = ["own-vg", "shared-vg"].map(|name| resource(Kind::Lvm(text(name))));
+        let mut node = Node::start(&[service(&[obstacle(), own, shared])]);
+        node.agent.wait_line("gate");
+        assert_eq!(disks.each_ref().map(Guarded::has_flag), [true, false]);
+    });
+}
+
+#[test]
+fn x1_a_disk_with_partitions_is_never_guarded() {
+    isolated(|| {
+        let disk = Guarded::new("disk", "true");
+        // The type of the first partition, and the magic number of an MBR.
+        sh(r"printf '\203' | dd of=/run/disk bs=1 seek=450 conv=fsync status=none");
+        sh(r"printf '\125\252' | dd of=/run/disk bs=1 seek=510 conv=fsync status=none");
+        let mut node = Node::start(&[service(&[obstacle(), mount("/run/disk", "/run/www")])]);
+        node.agent.wait_line("gate");
+        assert!(!disk.has_flag());
+        sh("dd if=/dev/zero of=/run/disk count=1 conv=fsync status=none");
+        node.look();
+        assert!(disk.has_flag());
+    });
+}
+
+#[test]
+fn x1_a_device_in_the_options_is_guarded() {
+    isolated(|| {
+        let (disk, log) = (Guarded::ext4(), Guarded::new("log", "true"));
+        let mut mount = mount("/run/disk", "/run/www");
+        let Kind::Mount { options, .. } = &mut mount.kind else { unreachable!() };
+        *options = text("noatime,logdev=/run/log");
+        let mut node = Node::start(&[service(&[obstacle(), mount])]);
+        node.agent.wait_line("gate");
+        assert!(disk.is_guarded() && log.is_guarded());
+    });
+}
+
+#[test]
 fn x1_an_external_journal_is_guarded() {
     isolated(|| {
         let journal = Guarded::new("journal", "mke2fs -q -b 4096 -O journal_dev");
@@ -218,6 +272,18 @@ fn x3_the_guard_is_up_before_the_agent_answers() {
 }
 
 #[test]
+fn x3_the_key_waits_for_a_slow_guard() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        sh("mkdir -p /run/systemd/system");
+        script("/usr/local/sbin/systemctl", "case $* in *What,Options*) sleep 2; echo What=/run/disk;; esac");
+        let mut node = Node::start(&[service(&[obstacle(), resource(Kind::Unit(text("run-www.mount")))])]);
+        node.agent.wait_line("Registered this node's reservation key");
+        assert!(disk.is_guarded());
+    });
+}
+
+#[test]
 fn x3_a_guard_outlasts_its_keeper_its_flag_and_its_name() {
     isolated(|| {
         let disk = Guarded::ext4();
@@ -238,10 +304,10 @@ fn x3_a_device_that_comes_late_is_guarded() {
         let node = Node::start(&[service(&[mount("/run/disk", "/run/www")])]);
         node.wait_says("services", "no such device");
         node.run("service stop web --yes");
-        let awaited = format!("{}.guards/awaited", socket::path(&node.lab.socket(1)).display());
+        let awaited = format!("{}/awaited", node.directory_of_keeper());
         assert!(exists(&awaited) && !disk.has_flag());
         sh("mv /run/hidden /run/disk");
-        announce_devices(&socket::path(&node.lab.socket(1))).unwrap();
+        node.look();
         assert!(disk.is_guarded() && !exists(&awaited));
     });
 }
@@ -260,6 +326,17 @@ fn x3_a_missing_guard_is_critical() {
 }
 
 #[test]
+fn x3_a_device_that_a_program_has_claimed_is_a_finding() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        let _claim = File::options().read(true).custom_flags(libc::O_EXCL).open(&disk.0.path).unwrap();
+        let mut node = Node::start(&[service(&[obstacle(), mount("/run/disk", "/run/www")])]);
+        node.agent.wait_line("gate");
+        node.wait_says("services", "web found");
+    });
+}
+
+#[test]
 fn x4_a_stop_ends_the_writes_of_a_program_on_the_owner() {
     isolated(|| {
         let disk = Guarded::ext4();
@@ -269,10 +346,31 @@ fn x4_a_stop_ends_the_writes_of_a_program_on_the_owner() {
         // Some kernels let nobody open a mounted device for writing.
         sh("umount /run/www");
         let mut program = File::options().write(true).open(&disk.0.path).unwrap();
-        program.write_all(b"left in the cache").unwrap();
+        // The keeper's read of the label would write the first blocks back.
+        let at = 1 << 20;
+        program.write_all_at(b"left in the cache", at).unwrap();
         node.run("system down");
         assert!(program.write_all(b"late").is_err());
-        assert!(fs::read("/run/disk.img").unwrap().starts_with(b"left in the cache\0"));
+        assert!(fs::read("/run/disk.img").unwrap()[at as usize..].starts_with(b"left in the cache"));
+    });
+}
+
+#[test]
+fn x4_a_stop_fails_without_its_guard() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        let mount = Resource { stop_ms: 2_000, ..mount("/run/disk", "/run/www") };
+        let mut node = Node::start(&[service(&[mount])]);
+        node.agent.wait_line("Service web is running");
+        // The keeper sets no flag that it cannot record.
+        let records = node.directory_of_keeper();
+        sh(&format!("mount --bind -o ro {records} {records}"));
+        node.fails("service stop web --yes");
+        node.wait_says("events", "cannot guard");
+        assert!(!disk.has_flag());
+        sh(&format!("umount --lazy {records}"));
+        node.wait_says("services", "web stopped");
+        assert!(disk.is_guarded());
     });
 }
 
@@ -288,6 +386,26 @@ fn x5_a_program_that_waits_at_the_flag_fails_the_start() {
         drop(program);
         node.run("service start web");
         sh("touch /run/www/file; sync");
+    });
+}
+
+/// A mount looks for writers too, but only once the flag is gone, and a repair has no mount.
+#[test]
+fn x5_the_flag_stays_while_a_program_or_a_loop_device_waits_at_it() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        let node = Node::standby();
+        let program = Background::sleep("exec sleep 600 3<>/run/disk");
+        node.fails("service repair web");
+        node.wait_says("events", "(sleep) has");
+        drop(program);
+        node.run("service repair web");
+        // One that is made under the flag may be read-only.
+        let upper = sh(&format!("flock /dev/loop-control losetup --find --show {}", disk.0.path));
+        let _open = File::open(&upper).unwrap();
+        sh(&format!("losetup --detach {upper}"));
+        node.fails("service stop web --yes --timeout 2");
+        assert!(!disk.has_flag());
     });
 }
 
@@ -365,6 +483,35 @@ fn x7_a_second_name_is_refused_and_the_service_goes_on() {
 }
 
 #[test]
+fn x7_a_device_of_two_services_is_not_released() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        sh("ln -s disk /run/alias");
+        let other = Service { name: text("db"), ..service(&[mount("/run/alias", "/run/db")]) };
+        let node = Node::start(&[service(&[mount("/run/disk", "/run/www")]), other]);
+        node.wait_says("events", "is also a device of service web");
+        node.run("service stop db --yes");
+        node.fails("service repair db");
+        assert!(disk.is_guarded());
+    });
+}
+
+#[test]
+fn x7_a_later_name_does_not_guard_a_device_that_is_released() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        let other = Service { name: text("db"), ..service(&[mount("/run/alias", "/run/db")]) };
+        let mut node = Node::start(&[service(&[mount("/run/disk", "/run/www")]), other]);
+        node.agent.wait_line("Service web is running");
+        node.run("service stop web --yes");
+        node.run("service repair web");
+        sh("ln -s disk /run/alias");
+        node.look();
+        assert!(!disk.has_flag());
+    });
+}
+
+#[test]
 fn x8_a_device_that_leaves_the_configuration_is_writable() {
     isolated(|| {
         let disk = Guarded::ext4();
@@ -388,6 +535,29 @@ fn x8_a_leave_lifts_our_flags_and_no_others() {
         node.run("leave --yes --now");
         node.agent.wait_end();
         assert_eq!([disk.has_flag(), disk.has_claim(), locked.has_flag()], [false, false, true]);
+    });
+}
+
+#[test]
+fn x8_a_leave_keeps_the_flag_at_which_a_program_waits() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        let mut node = Node::standby();
+        let _program = Background::sleep("exec sleep 600 3<>/run/disk");
+        node.run("leave --yes --now");
+        node.agent.wait_end();
+        assert_eq!([disk.has_flag(), disk.has_claim()], [true, false]);
+    });
+}
+
+#[test]
+fn x8_the_death_of_the_agent_keeps_the_flag() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        let mut node = Node::standby();
+        node.agent.child.kill().unwrap();
+        wait_until("the keeper ends", || !disk.has_claim());
+        assert!(disk.has_flag());
     });
 }
 
