@@ -141,19 +141,24 @@ impl Resource for DelegatedMount<'_> {
     }
 
     fn test_writes(&self, cx: &Context<'_>) -> Outcome {
-        let mounted = self.device(cx).and_then(|path| mounts_of(&path).into_iter().next()).filter(|it| !it.read_only);
-        mounted
-            .and_then(|it| mount_point::root(&it.directory, &it.id))
-            .map_or(Outcome::Done, |root| mount::test_write(&root))
+        let Some(mounted) = self.device(cx).and_then(|path| mounts_of(&path).into_iter().next()) else {
+            return Outcome::Done;
+        };
+        // One that was never writable is meant to be so.
+        if mounted.read_only && !cx.memory().unconfirmed_writes {
+            return Outcome::Done;
+        }
+        mount_point::root(&mounted.directory, &mounted.id).map_or(Outcome::Done, |root| mount::test_write(&root))
     }
 
     fn stop(&self, cx: &Context<'_>) -> Result<(), Fault> {
-        if cx.task.is_in_repair {
-            self.end_mounts_of_repair(cx)?;
-        }
         self.with_errors(cx, |errors| cx.on_disk(DiskWork::WriteBack, || errors.flush(cx)));
         let witness = Witness::open(device::held(cx).as_deref());
-        self.mounter.stop(cx)?;
+        if cx.task.is_in_repair {
+            self.end_mounts_of_repair(cx)?;
+        } else {
+            self.mounter.stop(cx)?;
+        }
         while let Some(path) = self.kept_device(cx) {
             let number = device::number(&path).unwrap_or_default();
             if !cx.task.is_in_repair {

@@ -72,6 +72,8 @@ impl Records<'_> {
                 continue;
             }
             match open_bare(&directory) {
+                // Its flags are those of a mount point around it by now.
+                _ if self.is_deep && kept.iter().any(|outer| directory.starts_with(outer)) => {}
                 Ok(bare) => {
                     if self.is_deep {
                         set_inside(&bare, false);

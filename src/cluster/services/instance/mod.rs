@@ -606,7 +606,10 @@ impl Instance {
                 if !self.is_owned() {
                     (self.history.last, self.has_swept) = (None, true);
                 }
-                self.probes = Probes::after_stop(cx.now_ms);
+                // A repair may have mended what the last probe has failed on.
+                let is_outdated =
+                    self.repair.is_some() && self.unfit.is_some_and(|it| it.operation == Operation::Probe);
+                self.probes = if is_outdated { Probes::default() } else { Probes::after_stop(cx.now_ms) };
                 self.enter_stopped(cx, effects);
             }
             _ => {}
