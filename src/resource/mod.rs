@@ -137,8 +137,8 @@ fn operate(resource: &dyn Resource, cx: &Context<'_>) {
             // A stop that succeeds clears the memory.
             cx.remember(|memory| memory.resists_stops = true);
             mount::thaw_earlier(cx);
-            resource
-                .stop(cx)
+            let stopped = if guard::is_anothers(cx) { Ok(()) } else { resource.stop(cx) };
+            stopped
                 .and_then(|()| guard::restore(cx))
                 .map(|()| if cx.memory().io_error { Outcome::DoneAfterIoError } else { Outcome::Done })
         }

@@ -186,13 +186,20 @@ impl Agent {
         let nonce = Nonce(clock::random_u64());
         let peers = Peers::bind(&cluster, node, nonce).map_err(|error| io::Error::other(error.to_string()))?;
         process::raise_file_limit();
+        let emulated = emulate.is_some();
+        let directory: &Path = emulate.as_deref().unwrap_or(LOCAL_DIRECTORY).as_ref();
+        let host = Host::new(emulated, early::is_daemon());
+        let records =
+            if emulated { directory.join(format!("node{node}.mount-points")) } else { wishes::RECORDS.into() };
+        let mut resources = Resources::new(&cluster, node, emulated, Guards::new(&socket, records, emulated));
+        // Rule X3. The socket comes later, because a client takes an agent that does not answer for one that hangs.
+        resources.guard_first(&cluster, services::phase_of(host, !claims.is_empty()));
         let data_names = devices::DataNames::default();
         data_names.follow(&cluster);
         let qdisk =
             devices::qdisk_opener(&cluster, &data_names, node, emulate.as_deref()).map(start_qdisk).transpose()?;
         let lockspaces = start_lockspaces(&cluster, node, emulate.is_some());
         let probes = Probes::start(cluster.qdisk.as_ref(), emulate.as_deref())?;
-        let directory: &Path = emulate.as_deref().unwrap_or(LOCAL_DIRECTORY).as_ref();
         let hooks = Hooks::start(&cluster, node, directory)?;
         let last_run = LastRun::start(directory, node)?;
         let failed_starts = FailedStarts::start(directory, node)?;
@@ -210,7 +217,6 @@ impl Agent {
         // It is usually not there.
         let _ = std::fs::remove_file(&left_file);
         let now_ms = clock::boottime_ms();
-        let emulated = emulate.is_some();
         let boot = Boot { node, nonce, boot_id, clock_s: clock::wall_clock_s(), random: clock::random_u64() };
         let workload = Workload::new(&cluster, emulate.clone(), workload, now_ms)?;
         let configs = boxed(|| Configs::new(&cluster));
@@ -240,9 +246,6 @@ impl Agent {
             .as_ref()
             .map(|_| Device::open().inspect_err(|error| log::warn!("{error}; POSIX locks (fcntl) on GFS2 will hang")));
         let plocks = (!emulated).then(|| PlockThread::start(&cluster, node, nonce, device)).transpose()?;
-        let records =
-            if emulated { directory.join(format!("node{node}.mount-points")) } else { wishes::RECORDS.into() };
-        let guards = Guards::new(&socket, records, emulated);
         let mut agent = Agent {
             node: boxed(|| Node::new(Settings::from_cluster(&cluster), boot, now_ms)),
             actions: boxed(Actions::new),
@@ -255,8 +258,8 @@ impl Agent {
             reads: Reads::default(),
             misses_large_frames: false,
             uplink: UplinkTests::start()?,
-            resources: Resources::new(&cluster, node, emulated, guards),
-            host: Host::new(emulated, early::is_daemon()),
+            resources,
+            host,
             system: System::Booting,
             root_disk: RootDisk::start(root_disk::PROGRAM)?,
             safeguards: Safeguards::start(emulate.as_deref())?,
@@ -295,9 +298,6 @@ impl Agent {
         if [Some(agent.cluster.key), agent.cluster.previous_key].contains(&Some(EXAMPLE_KEY)) {
             agent.event_log.note_example_key(now_ms);
         }
-        // Rule X3: the first step may lead to the registration of this node's key.
-        agent.guard_devices();
-        agent.resources.guards.await_first_round();
         // There are no results yet, so the score is low. A node that may be isolated must not claim the quorum disk.
         agent.step(Event::Score(agent.score));
         Ok(agent)

@@ -32,11 +32,6 @@ impl Agent {
     /// Tells the keeper of the guards the state of this node.
     pub(super) fn guard_devices(&mut self) {
         let (now_ms, disks) = (clock::boottime_ms(), &self.machine.disks);
-        let claims = match self.host {
-            _ if disks.has_inherited_claims() => Claims::OfAgent,
-            Host::Down(_) => Claims::Dropped,
-            _ => Claims::Kept,
-        };
         let has_left = self.key_watch.as_mut().is_some_and(|watch| watch.turn(now_ms, disks));
         if self.settled_version != self.cluster.version
             && self.node.service_overview().is_some_and(|it| it.has_only(self.cluster.version))
@@ -44,7 +39,7 @@ impl Agent {
             self.settled_version = self.cluster.version;
         }
         let keeps_former = self.settled_version != self.cluster.version;
-        let phase = Phase { claims, keeps_former, is_up: matches!(self.host, Host::Up | Host::Down(_)), has_left };
+        let phase = Phase { keeps_former, has_left, ..phase_of(self.host, disks.has_inherited_claims()) };
         // The withdrawal of an emulated disk claims nothing.
         let withdrawn = if self.emulated { DiskSet::EMPTY } else { self.node.withdrawals().disks };
         self.resources.guard(now_ms, &self.cluster, phase, withdrawn, |index| disks.infos()[index].device.to_string());
@@ -77,4 +72,14 @@ impl Agent {
         self.resources.mounts_are_under_way = self.machine.workload.watcher().is_under_way();
         self.resources.turn(clock::boottime_ms(), self.node.service_lease_ms(), shutting_down, &self.cluster, active);
     }
+}
+
+/// The state of a node that has not left.
+pub(super) fn phase_of(host: Host, has_inherited_claims: bool) -> Phase {
+    let claims = match host {
+        _ if has_inherited_claims => Claims::OfAgent,
+        Host::Down(_) => Claims::Dropped,
+        _ => Claims::Kept,
+    };
+    Phase { claims, is_up: matches!(host, Host::Up | Host::Down(_)), ..Phase::default() }
 }

@@ -10,18 +10,22 @@ use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, socketpair};
+use rustix::process::Pid;
 
 use crate::agent::workload::gate;
 use crate::base::ServiceId;
 use crate::base::guards::Flaws;
 use crate::base::limits::SERVICES_MAX;
 use crate::cluster::services::spec::ServiceSpec;
-use crate::drv::os::{clock, process};
+use crate::drv::os::{clock, process, program};
 use crate::resource::guard::wishes::{Claims, Guarded, Phase, Status, Wishes};
 use crate::resource::guard::{client, requests};
 
 /// The least time between two starts of a keeper.
 const RESTART_MS: u64 = 500;
+/// Interval between rounds that nothing has asked for. A keeper that has ended none of so many is replaced.
+const ROUND_EVERY_MS: u64 = 10_000;
+const ROUNDS_MISSED_MAX: u8 = 3;
 /// The agent's start waits this long for the first guards, and for the names that udev is still making. Its watchdog
 /// runs already.
 const FIRST_ROUND_MS: u64 = 6_000;
@@ -37,7 +41,11 @@ pub struct Guards {
     are_sent: bool,
     /// The connection to the keeper, while one runs.
     socket: Option<OwnedFd>,
+    keeper: Option<Pid>,
     started_ms: Option<u64>,
+    /// When to ask for the next round.
+    round_ms: u64,
+    rounds_missed: u8,
     /// Its last report; `None` until the present keeper has made one.
     status: Option<Status>,
     /// No keeper has looked yet for what the services of an earlier configuration have left on the root disk.
@@ -52,7 +60,10 @@ impl Guards {
             wishes: Wishes { records, is_emulated, ..Wishes::default() },
             are_sent: false,
             socket: None,
+            keeper: None,
             started_ms: None,
+            round_ms: 0,
+            rounds_missed: 0,
             status: None,
             may_have_leftovers: !is_emulated && !process::is_init(),
         }
@@ -86,13 +97,15 @@ impl Guards {
     /// Takes the keeper's reports, starts one if need be, and sends the wishes.
     pub fn turn(&mut self, now_ms: u64) {
         self.take_reports();
+        self.keep_rounds_going(now_ms);
         let Wishes { services, phase, .. } = &self.wishes;
         let is_needed = !phase.has_left && (!services.is_empty() || (self.may_have_leftovers && phase.is_up));
         if self.socket.is_none() && is_needed && self.started_ms.is_none_or(|at_ms| now_ms >= at_ms + RESTART_MS) {
             self.started_ms = Some(now_ms);
             self.may_have_leftovers &= !phase.is_up;
             // The health tells of a failure, and the next turns try again.
-            self.socket = self.start().ok();
+            (self.socket, self.keeper) = self.start().ok().unzip();
+            (self.round_ms, self.rounds_missed) = (now_ms + ROUND_EVERY_MS, 0);
             self.are_sent = false;
         }
         if let (Some(socket), false) = (&self.socket, self.are_sent) {
@@ -100,10 +113,29 @@ impl Guards {
         }
     }
 
+    fn keep_rounds_going(&mut self, now_ms: u64) {
+        if self.socket.is_none() || now_ms < self.round_ms {
+            return;
+        }
+        self.round_ms = now_ms + ROUND_EVERY_MS;
+        self.rounds_missed += 1;
+        self.ask_for_a_round();
+        if self.rounds_missed > ROUNDS_MISSED_MAX {
+            // Its end of the socket is open, so the process id is still its own.
+            self.keeper.take().into_iter().for_each(program::kill_group_of);
+            (self.socket, self.status) = (None, None);
+        }
+    }
+
     fn take_reports(&mut self) {
         while let Some(socket) = &self.socket {
             match requests::receive(socket.as_fd(), RecvFlags::DONTWAIT) {
-                Ok(Some(status)) => self.status = Some(status),
+                Ok(Some(status)) => {
+                    let before = self.status.replace(status).map(|it| it.number);
+                    if before != self.status.as_ref().map(|it| it.number) {
+                        self.rounds_missed = 0;
+                    }
+                }
                 Ok(None) => return,
                 Err(_) => (self.socket, self.status) = (None, None),
             }
@@ -111,13 +143,13 @@ impl Guards {
     }
 
     /// The loop reaps it like an orphan.
-    fn start(&self) -> io::Result<OwnedFd> {
+    fn start(&self) -> io::Result<(OwnedFd, Pid)> {
         let (socket, theirs) = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
         let mut command = gate::this_binary("child");
         // systemd spares a process with such a name when it leaves the initramfs.
         command.arg0("@quorate").args(["--", "guard-devices"]).arg(&self.directory).process_group(0);
-        process::spawn_with_priority(command.stdin(theirs).stdout(Stdio::null()).stderr(Stdio::null()))?;
-        Ok(socket)
+        let keeper = process::spawn_with_priority(command.stdin(theirs).stdout(Stdio::null()).stderr(Stdio::null()))?;
+        Ok((socket, Pid::from_child(&keeper)))
     }
 
     /// Rule X3: blocks until the devices that this machine has are guarded, or for as long as the start can wait.

@@ -20,6 +20,7 @@ use crate::cluster::event::{Action, Event};
 use crate::cluster::services::Supervised;
 use crate::config::service::{Kind, Required, Resource, Service};
 use crate::config::{Cluster, defaults};
+use crate::drv::os::clock;
 use crate::resource::guard::wishes::{Guarded, Phase, Source};
 use crate::resource::required;
 use crate::resource::task::Task;
@@ -202,6 +203,12 @@ impl Resources {
             let (op, outcome) = runner.collect(now_ms, &mut |line| event_log.note_output(now_ms, service, line))?;
             Some(Event::ResourceDone { op, outcome })
         })
+    }
+
+    /// Rule X3: blocks until the devices are guarded, before anything can register this node's key.
+    pub fn guard_first(&mut self, cluster: &Cluster, phase: Phase) {
+        self.guard(clock::boottime_ms(), cluster, phase, DiskSet::EMPTY, |_| String::new());
+        self.guards.await_first_round();
     }
 
     /// Tells the keeper what to guard. This must precede `turn`. `withdrawn`: the disks that the agent has to claim,

@@ -43,7 +43,7 @@ pub(super) fn ask(directory: &Path, request: Request, within: Option<Duration>) 
     Ok((verdict, socket))
 }
 
-/// Rule X3: has the keeper guard the devices that have appeared, and waits for that.
+/// Rule X3: has the keeper guard the devices that have appeared, or miss those that have gone, and waits for that.
 pub fn announce_devices(agent_socket: &Path) -> io::Result<()> {
     ask(&directory_of(agent_socket), Request::Look, Some(ROUND_WITHIN)).map(drop)
 }

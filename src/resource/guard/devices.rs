@@ -154,6 +154,11 @@ impl Finder {
         device::id_of(path).is_some_and(|id| self.labels.last(id).is_some_and(|label| label.is_for_all_nodes))
     }
 
+    fn is_physical_volume_of(&self, path: &Path, service: &Guarded) -> bool {
+        let label = device::id_of(path).and_then(|id| self.labels.last(id));
+        label.is_some_and(|label| label.group.as_ref().is_some_and(|it| service.groups().any(|name| name == it.name)))
+    }
+
     /// True if the device shares sectors with one of this service.
     pub fn is_device_of(&self, path: &Path, service: &Guarded) -> bool {
         shared(&[path.into()], service, &self.named(service)).is_some()
@@ -164,7 +169,8 @@ impl Finder {
         let ours: Vec<PathBuf> = devices.iter().map(|device| device.path.clone()).chain(self.named(service)).collect();
         wishes.services.iter().filter(|other| other.id != service.id).find_map(|other| {
             let theirs = self.named(other);
-            let path = shared(&ours, other, &theirs).or_else(|| shared(&theirs, service, &ours))?;
+            let path = shared(&ours, other, &theirs).or_else(|| shared(&theirs, service, &ours));
+            let path = path.or_else(|| ours.iter().find(|path| self.is_physical_volume_of(path, other)))?;
             Some(format!("{} is also a device of service {}; give each service its own", path.display(), other.name))
         })
     }

@@ -29,8 +29,6 @@ use crate::resource::context::wait_readable;
 use crate::resource::immutable::Records;
 use crate::resource::users;
 
-/// Time between two rounds that nothing has asked for.
-const ROUND_EVERY_MS: u64 = 10_000;
 /// A round ends after this time without the services whose disks hang.
 const ROUND_WITHIN: Duration = Duration::from_secs(5);
 /// Exists in the keeper's directory while a device is missing. udev then tells the keeper of each new one.
@@ -71,14 +69,9 @@ pub fn serve(directory: &Path) -> io::Result<()> {
             }
         }
     })?;
-    let mut last_round = Instant::now();
     loop {
-        wait_readable(&[stdin()], Some(ROUND_EVERY_MS));
+        wait_readable(&[stdin()], None);
         keeper.wishes();
-        if last_round.elapsed() >= Duration::from_millis(ROUND_EVERY_MS) {
-            last_round = Instant::now();
-            in_thread(|| keeper.round());
-        }
     }
 }
 
@@ -137,6 +130,7 @@ impl Keeper {
             }
             Request::HasClaim(id) if self.guards.table.find(id).is_some_and(|entry| entry.has_claim()) => Verdict::Done,
             Request::HasClaim(_) => Verdict::Held(String::new()),
+            Request::WasRefused(id) => self.service(id).refusal().map_or(Verdict::Done, Verdict::Overlaps),
             Request::Look => {
                 self.round();
                 Verdict::Done

@@ -17,4 +17,4 @@ mod table;
 pub mod wishes;
 
 pub use devices::overlap_between;
-pub(super) use operation::{has_flag, is_up, release, restore, verify};
+pub(super) use operation::{has_flag, is_anothers, is_up, release, restore, verify};

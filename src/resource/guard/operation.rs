@@ -38,9 +38,18 @@ fn result_of(verdict: Verdict, cx: &Context<'_>) -> Result<(), Fault> {
     Err(cx.fault(fault, format_args!("{why}")))
 }
 
+fn may_have_devices(cx: &Context<'_>) -> bool {
+    cx.task.exclusive || matches!(cx.task.kind, Kind::Lvm(_))
+}
+
+/// Rule X7: true if the devices of this resource are another service's, whose mounts a stop must leave alone.
+pub fn is_anothers(cx: &Context<'_>) -> bool {
+    may_have_devices(cx) && matches!(ask(Request::WasRefused, cx), Verdict::Overlaps(_))
+}
+
 /// Rules X2, X3 and X7: verifies the guards of the resource, and adds what that shows to the result of its `probe`.
 pub fn verify(probe: impl FnOnce() -> Result<Outcome, Fault>, cx: &Context<'_>) -> Result<Outcome, Fault> {
-    if !cx.task.exclusive && !matches!(cx.task.kind, Kind::Lvm(_)) {
+    if !may_have_devices(cx) {
         return probe();
     }
     let verdict = ask(|service| Request::Verify(service, cx.task.resource), cx);

@@ -28,7 +28,9 @@ pub enum Request {
     },
     /// Does the keeper hold the claim on this device?
     HasClaim(DeviceId),
-    /// A device has appeared.
+    /// Has the keeper refused to release this service, because another one has its devices?
+    WasRefused(ServiceId),
+    /// A device has appeared, or has gone.
     Look,
     /// Drop all claims for as long as this connection lasts. The flags stay.
     LendClaims,

@@ -1,7 +1,9 @@
 //! The keeper's work for one service: raises, verifies and lifts the guards of its devices.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -13,12 +15,15 @@ use super::wishes::{Guarded, Source, Wishes};
 use super::{directories, fstab};
 use crate::base::ServiceId;
 use crate::base::guards::Flaws;
-use crate::drv::disk::claim;
+use crate::drv::disk::{claim, scan};
 use crate::drv::mount::fstab::FILE;
+use crate::drv::sys;
 use crate::resource::{device, users};
 
 /// Interval between attempts to get the turn.
 const RETRY: Duration = Duration::from_millis(1);
+/// A program that has written nothing for this long since the flag was set has left its last write(2).
+const STILL_FOR: Duration = Duration::from_millis(250);
 /// The keeper's end waits this long for work that is under way.
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
@@ -55,6 +60,8 @@ struct Findings {
     /// By the position of the resource. `None` until all were looked at.
     sources: Option<BTreeMap<u8, Finding>>,
     flaws: Flaws,
+    /// The overlap for which the last release was refused, until the restore that follows it.
+    refusal: Option<String>,
 }
 
 #[derive(Clone, Copy)]
@@ -76,6 +83,10 @@ impl Service {
     pub fn flaws(&self) -> Flaws {
         let is_unguarded = self.has(|finding| finding.is_unguarded);
         Flaws { is_unguarded, ..self.findings.lock().unwrap().flaws }
+    }
+
+    pub fn refusal(&self) -> Option<String> {
+        self.findings.lock().unwrap().refusal.clone()
     }
 
     pub fn lacks_a_device(&self) -> bool {
@@ -239,7 +250,9 @@ impl Work<'_> {
     fn release(&self) -> Verdict {
         let found = self.find_all(Search::Quick);
         let devices = all_of(&found);
-        if let Some(overlap) = self.overlap(&devices) {
+        let refusal = self.overlap(&devices);
+        self.service.findings.lock().unwrap().refusal.clone_from(&refusal);
+        if let Some(overlap) = refusal {
             return Verdict::Overlaps(overlap);
         }
         let sources: Vec<_> = self.guarded.sources.iter().map(|(_, source)| Some(digest(source))).collect();
@@ -300,9 +313,13 @@ impl Work<'_> {
                 return verdict;
             }
         }
-        let verdict = self.raise_all(&found);
+        let mut verdict = self.raise_all(&found);
+        if verdict == Verdict::Done && !spares_writers {
+            verdict = self.await_last_writes(&devices);
+        }
         if verdict == Verdict::Done {
             self.service.released.lock().unwrap().clear();
+            self.service.findings.lock().unwrap().refusal = None;
         }
         self.look_at_system(&devices);
         match verdict {
@@ -310,6 +327,20 @@ impl Work<'_> {
             Verdict::Held(_) => writer_of(&paths_of(&devices)).unwrap_or(verdict),
             _ => verdict,
         }
+    }
+
+    /// Rule X4: the kernel tests the flag only when a write(2) begins. A long one goes on filling the cache.
+    fn await_last_writes(&self, devices: &[Device]) -> Verdict {
+        let Some(writer) = writer_of(&paths_of(devices)) else { return Verdict::Done };
+        let written =
+            || devices.iter().map(|device| Some(scan::sectors_moved(device.id.number)?.1)).collect::<Vec<_>>();
+        let before = written();
+        std::thread::sleep(STILL_FOR);
+        for file in devices.iter().filter_map(|device| File::open(&device.path).ok()) {
+            let _ = sys::drop_block_cache(file.as_fd());
+        }
+        // The stop asks again.
+        if written() == before { Verdict::Done } else { writer }
     }
 
     fn refresh(&self) -> Verdict {

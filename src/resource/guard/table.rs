@@ -162,8 +162,8 @@ impl Entry {
                 Err(error) if is_busy(&error) && (claims == Claims::OfAgent || place::has_mapped_partitions(path)) => {
                     open(path, 0)
                 }
-                // Under its flag the device has no writer, whoever has taken the claim while the keeper had none.
-                Err(error) if is_busy(&error) && state.is_drained => return Ok(()),
+                // Under its flag the device has no writer, whoever has the claim: a command, or the last keeper.
+                Err(error) if is_busy(&error) && (state.is_drained || self.has_flag()) => return Ok(()),
                 file => file,
             };
             self.set_claim(state, Some(file?));
@@ -180,6 +180,10 @@ impl Entry {
         }
         state.is_drained = true;
         Ok(())
+    }
+
+    fn has_flag(&self) -> bool {
+        self.record.exists() && device::is_read_only(&self.device.path)
     }
 
     fn set_claim(&self, state: &mut State, claim: Option<File>) {

@@ -601,3 +601,113 @@ fn a_line_of_fstab_is_found_by_its_device() {
         node.wait_says("check", "line 2 of /etc/fstab would fail the next boot");
     });
 }
+
+#[test]
+fn x1_a_disk_is_guarded_although_this_kernel_lists_an_old_partition() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        sh("addpart /run/disk 1 2048 2048");
+        let _node = Node::standby();
+        let is_guarded = disk.is_guarded();
+        sh("delpart /run/disk 1");
+        assert!(is_guarded);
+    });
+}
+
+#[test]
+fn x3_a_keeper_that_hangs_is_replaced() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        let node = Node::standby();
+        sh(&format!("kill -STOP {}; blockdev --setrw {}", node.keeper(), disk.0.path));
+        wait_until("the flag is back", || disk.is_guarded());
+    });
+}
+
+#[test]
+fn x3_a_name_that_moves_takes_no_guard_along() {
+    isolated(|| {
+        let (disk, copy) = (Guarded::ext4(), Guarded::new("copy", "mkfs.ext4 -q"));
+        let node = Node::standby();
+        sh(&format!("ln -sfn {} /run/disk", copy.0.path));
+        announce_devices(&socket::path(&node.lab.socket(1))).unwrap();
+        assert!(disk.is_guarded() && copy.is_guarded());
+    });
+}
+
+#[test]
+fn x4_a_stop_waits_for_a_write_that_has_begun() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        let mut node = Node::start(&[service(&[mount("/run/disk", "/run/www")])]);
+        node.agent.wait_line("Service web is running");
+        node.run("service freeze web --yes");
+        sh("umount /run/www");
+        let writes =
+            "open(F, '+<', shift); $b = 'A' x 290e6; mkdir '/run/begun' while sysseek(F, 0, 0) and syswrite(F, $b)";
+        let mut program = Background(Command::new("perl").args(["-e", writes, "/run/disk"]).spawn().unwrap());
+        wait_until("it writes", || exists("/run/begun"));
+        node.run("system down");
+        let at_stop = disk.sectors_written();
+        program.0.wait().unwrap();
+        sh("blockdev --flushbufs /run/disk");
+        assert_eq!(disk.sectors_written(), at_stop);
+    });
+}
+
+#[test]
+fn x5_a_standby_warns_of_a_program_that_would_fail_its_start() {
+    isolated(|| {
+        let _disk = Guarded::ext4();
+        let _program = Background::sleep("exec sleep 600 3<>/run/disk");
+        let node = Node::start(&[service(&[obstacle(), mount("/run/disk", "/run/www")])]);
+        node.wait_says("events", "(sleep) has");
+    });
+}
+
+#[test]
+fn x6_the_end_of_a_repair_kills_no_user_of_a_mount() {
+    isolated(|| {
+        let _disk = Guarded::ext4();
+        let node = Node::standby();
+        node.run("service repair web");
+        let mut restore = Background::sleep("mount /run/disk /mnt; cd /mnt; exec sleep 600");
+        node.fails("service start web --timeout 4");
+        assert!(restore.0.try_wait().unwrap().is_none());
+        drop(restore);
+        wait_until("the service runs", || succeeds("mountpoint /run/www"));
+    });
+}
+
+#[test]
+fn x7_a_refused_repair_leaves_the_other_service_alone() {
+    isolated(|| {
+        let _disk = Guarded::ext4();
+        let other = Service { name: text("db"), ..service(&[mount("/run/alias", "/run/db")]) };
+        let mut node = Node::start(&[service(&[mount("/run/disk", "/run/www")]), other]);
+        node.agent.wait_line("Service web is running");
+        let mut daemon = Background::sleep("cd /run/www; exec sleep 600");
+        node.run("service stop db --yes");
+        sh("ln -s disk /run/alias");
+        node.fails("service repair db");
+        node.run("service stop db --yes");
+        assert!(daemon.0.try_wait().unwrap().is_none());
+        sh("touch /run/www/file; mountpoint /run/www");
+    });
+}
+
+#[test]
+fn a_node_that_cannot_run_the_service_keeps_its_own_directory() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        let lab = Lab::new("unlisted", 2, |cluster| {
+            let nodes = [cluster.nodes[1].id].into_iter().collect();
+            super::agent::configure(cluster, &Service { nodes, ..service(&[mount("/run/disk", "/run/www")]) });
+        });
+        sh("mkdir /run/www");
+        let _agent = lab.start(1);
+        wait_until("the agent answers", || lab.quorate(1, &["status"]).0 != Some(3));
+        assert!(disk.is_guarded());
+        sh("touch /run/www/own");
+    });
+}
