@@ -52,7 +52,7 @@ pub const SUBJECTS: &[Subject] = &[
         name: "services",
         paths: "src/cluster/services/ src/agent/services/ src/resource/ tests/system/src/accidents/ \
                 tests/system/src/vm/services/",
-        tests: "containers::web containers::accidents containers::guards vm::services vm::thin-pool vm::nfs",
+        tests: "containers::web containers::accidents containers::guards vm::services vm::guards vm::thin-pool vm::nfs",
     },
     Subject {
         name: "reconfiguration",
@@ -99,11 +99,12 @@ pub const SUBJECTS: &[Subject] = &[
     Subject {
         name: "saved cluster",
         paths: "tests/system/src/vm/formed/",
-        tests: "vm::formed vm::fstab vm::storage vm::thin-pool",
+        tests: "vm::formed vm::fstab vm::storage vm::guards vm::thin-pool",
     },
     Subject { name: "fstab trials", paths: "tests/system/src/vm/formed/fstab/", tests: "vm::fstab" },
     Subject { name: "storage trials", paths: "tests/system/src/vm/formed/storage", tests: "vm::storage" },
     Subject { name: "a full queue", paths: "tests/system/src/vm/formed/storage/saturated", tests: "vm::storage::" },
+    Subject { name: "guard trials", paths: "tests/system/src/vm/formed/guards", tests: "vm::guards" },
     Subject { name: "thin pool trials", paths: "tests/system/src/vm/formed/thin-pool/", tests: "vm::thin-pool" },
     Subject { name: "lock trials", paths: "tests/system/src/vm/locks/", tests: "vm::locks" },
     Subject { name: "boots of Debian", paths: "tests/system/src/vm/debian", tests: "vm::debian" },

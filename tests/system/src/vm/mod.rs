@@ -190,6 +190,24 @@ pub const SCENARIOS: &[Scenario] = &[
         run: |run, story| formed::run(run, story, formed::THIN_LUN, &formed::THIN_POOL),
     },
     Scenario {
+        name: "guards",
+        what: "a standby cannot write to a service's partition, through a whole life",
+        trials: Vec::new,
+        run: |run, story| formed::run(run, story, formed::guards::ON_PARTITION, &[]),
+    },
+    Scenario {
+        name: "guards-lvm",
+        what: "the same for a volume group over two paths",
+        trials: Vec::new,
+        run: |run, story| formed::run(run, story, formed::guards::ON_LVM, &[]),
+    },
+    Scenario {
+        name: "guards-neighbours",
+        what: "two services, a GFS2 and the quorum disk share one LUN",
+        trials: Vec::new,
+        run: |run, story| formed::run(run, story, formed::guards::NEIGHBOURS, &[]),
+    },
+    Scenario {
         name: "setup",
         what: "the guide to a first cluster, typed into stock Debian",
         trials: Vec::new,

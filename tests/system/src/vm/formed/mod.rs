@@ -1,6 +1,7 @@
 //! Installed Debians with open-iscsi and a GFS2, as `quorate setup` leaves them. Forming them takes minutes, so
 //! their memory and disks are saved, and each scenario goes on from there.
 
+pub mod guards;
 pub mod storage;
 mod trial;
 
@@ -65,7 +66,7 @@ pub const THIN_POOL: [Trial; 2] = [
 ];
 
 pub(super) const PACKAGES: &str = "open-iscsi multipath-tools lvm2 lvm2-lockd e2fsprogs xfsprogs sg3-utils less nano \
-    firewalld ocfs2-tools";
+    firewalld ocfs2-tools cryptsetup-bin";
 pub(super) const DISK_BYTES: u64 = 400 << 20;
 /// Below the ports that the kernel hands out.
 const FIRST_PORT: u16 = 23260;

@@ -11,6 +11,7 @@ use quorate_lab::machines::ANSWER_WITHIN;
 use quorate_lab::machines::Machines;
 use quorate_lab::story::Story;
 use quorate_lab::vm::lab::{Lab, LabOptions};
+use quorate_lab::vm::target::Kind;
 use quorate_lab::wait;
 use quorate_lab::watch::{Marks, Watch};
 use xtask::image::extras::Extras;
@@ -36,9 +37,17 @@ kind = "address"
 address = "10.0.0.50/24"
 "#;
 
-/// An init script.
+/// An init script. Where the file system is not mounted, its `status` tries to get at it, and tells the console.
 const SCRIPT: &str = r#"#!/bin/busybox sh
 runs() { /bin/busybox pidof httpd > /dev/null; }
+intrude() {
+    set -- /bin/busybox $(/bin/busybox findfs LABEL=www)
+    $1 mount -t ext4 -o ro $2 /www && echo mounted
+    $1 dd if=/dev/zero of=$2 count=1 conv=fsync && echo written
+    $1 blkdiscard -l 512 $2 && echo discarded
+    $1 awk '{ print "sectors", $7 + $14 }' /sys/class/block/${2#/dev/}/stat
+}
+[ $1 != status ] || /bin/busybox grep -q ' /www ' /proc/mounts || echo Intruder: $(intrude 2>/dev/null). >/dev/console
 case $1 in
 start) /bin/httpd -h /www ;;
 stop) while runs; do /bin/busybox killall -q httpd; /bin/busybox usleep 20000; done ;;
@@ -58,19 +67,30 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     let pages = tempfile::tempdir()?;
     fs::write(pages.path().join("index.html"), PAGE)?;
     process::run(
-        Command::new("/sbin/mke2fs").args(["-q", "-t", "ext4", "-d"]).arg(pages.path()).arg(&lab.data_file().path),
+        Command::new("/sbin/mke2fs")
+            .args(["-q", "-t", "ext4", "-L", "www", "-d"])
+            .arg(pages.path())
+            .arg(&lab.data_file().path),
     )?;
-    play(run, lab, 80, |lab, server| steps(story, &Watch::new(lab, config.cluster()?), &Client::of_page(server)))
+    play(run, lab, 80, |lab, server| {
+        steps(story, run.target, &Watch::new(lab, config.cluster()?), &Client::of_page(server))
+    })
 }
 
-fn steps(story: &mut Story, watch: &Watch<'_>, client: &Client) -> Result<()> {
+fn steps(story: &mut Story, target: Kind, watch: &Watch<'_>, client: &Client) -> Result<()> {
     let (lab, begun) = (watch.lab, Instant::now());
+    // Only iSCSI goes through the relay that sees the writers.
+    let were_writers = |ids: &[u8]| if target == Kind::Nvmet { Ok(()) } else { check_writers(lab, begun, ids) };
     let first = story.step("two nodes boot, and one serves the page", |_| {
         lab.boot_nodes()?;
         watch.together(&NODES)?;
         serving(watch, client, &NODES, &Marks::new())
     })?;
     let (second, booted) = (other(first), watch.marks());
+    story.step("the other one can neither mount the file system nor write to it", |_| {
+        let has_tried = || Ok(watch.printed(second, &Marks::new())?.contains("Intruder: sectors 0.").then_some(()));
+        wait::until("an attempt that has written nothing", DONE_WITHIN, has_tried)
+    })?;
     story.step("it is switched off: the other one takes over", |story| {
         let since = Instant::now();
         lab.node(first)?.kill();
@@ -87,7 +107,7 @@ fn steps(story: &mut Story, watch: &Watch<'_>, client: &Client) -> Result<()> {
             Ok(report["services"][0]["next"].is_string().then_some(()))
         })?;
         client.wait_answer()?;
-        check_writers(lab, begun, &[first, second])
+        were_writers(&[first, second])
     })?;
     story.step("the service is moved back by hand", |story| {
         let (marks, since) = (watch.marks(), Instant::now());
@@ -96,7 +116,7 @@ fn steps(story: &mut Story, watch: &Watch<'_>, client: &Client) -> Result<()> {
         story.figure(format_args!("gap {:.1?}", client.longest_gap(since)));
         story.saw(watch.answer(first, "services")?);
         watch.check_no_reset_except(&[first], &booted)?;
-        check_writers(lab, begun, &[first, second, first])
+        were_writers(&[first, second, first])
     })
 }
 
