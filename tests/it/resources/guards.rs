@@ -711,3 +711,59 @@ fn a_node_that_cannot_run_the_service_keeps_its_own_directory() {
         sh("touch /run/www/own");
     });
 }
+
+/// Two nodes. The service runs on the second one, for which the name of its device leads to another loop device.
+fn with_an_owner() -> (Node, Agent, [Guarded; 2]) {
+    let disks = ["first", "second"].map(|name| Guarded::new(name, "mkfs.ext4 -q"));
+    sh("mkdir /run/names; ln -s /run/first /run/names/disk");
+    let lab = Lab::new("owner", 2, |cluster| {
+        let nodes = [cluster.nodes[1].id].into_iter().collect();
+        super::agent::configure(cluster, &Service { nodes, ..service(&[mount("/run/names/disk", "/run/www")]) });
+        crate::support::lab::tolerate_stalls(cluster);
+    });
+    let (agent, mut second) = (lab.agent(2), Command::new("unshare"));
+    second.args([
+        "--mount",
+        "sh",
+        "-ec",
+        "mount -t tmpfs none /run/names; ln -s /run/second /run/names/disk; exec \"$@\"",
+        "-",
+    ]);
+    second.arg(agent.get_program()).args(agent.get_args()).arg("--emulate").arg(&lab.dir);
+    let mut owner = Agent::start(&mut second);
+    let node = Node { agent: lab.start(1), lab };
+    owner.wait_line("Service web is running");
+    node.wait_says("services", "web running");
+    (node, owner, disks)
+}
+
+#[test]
+fn x8_a_guard_stays_while_another_node_holds_a_removed_service() {
+    isolated(|| {
+        let (node, owner, [disk, _]) = &with_an_owner();
+        // A mount namespace of root's keeps the owner from stopping.
+        let enter = format!("exec nsenter --mount --target {} unshare --mount sleep 600", owner.child.id());
+        let container = Background::sleep(&enter);
+        let mut next = node.lab.cluster.clone();
+        (next.version, next.services) = (next.version + 1, Services::NONE);
+        let file = node.lab.write_config("next", &next);
+        node.lab.quorate(1, &["config", "apply", "--yes", "--force", "--timeout", "3", &file]);
+        node.wait_says("services", "with its old configuration");
+        announce_devices(&socket::path(&node.lab.socket(1))).unwrap();
+        assert!(disk.is_guarded());
+        drop(container);
+        wait_until("the guard is gone", || !disk.has_flag());
+    });
+}
+
+#[test]
+fn x8_a_flag_stays_for_as_long_as_the_key_may() {
+    isolated(|| {
+        let (node, owner, [disk, _]) = &mut with_an_owner();
+        sh(&format!("kill -STOP {}", owner.child.id()));
+        node.lab.quorate(1, &["leave", "--yes", "--now"]);
+        node.agent.wait_end();
+        sh(&format!("kill -KILL {}", owner.child.id()));
+        assert!(disk.has_flag());
+    });
+}
