@@ -1,6 +1,7 @@
 //! `cargo xtask bench`: measurements. They are no tests, because their figures depend on the machine.
 
 mod compare;
+mod guards;
 mod latency;
 mod locks;
 mod size;
@@ -22,6 +23,7 @@ struct Bench {
 #[argh(subcommand)]
 enum Command {
     Compare(compare::Compare),
+    Guards(guards::Guards),
     Latency(latency::Latency),
     Locks(locks::Locks),
     Size(size::Size),
@@ -31,6 +33,7 @@ enum Command {
 fn main() -> ExitCode {
     process::exit_code(match argh::from_env::<Bench>().command {
         Command::Compare(compare) => compare.run(),
+        Command::Guards(guards) => guards.run(),
         Command::Latency(latency) => latency.run(),
         Command::Locks(locks) => locks.run(),
         Command::Size(size) => size.run(),
