@@ -163,8 +163,9 @@ mod tests {
     fn a_group_has_the_ids_of_its_physical_volumes_only() {
         let text = |setting: &str| {
             format!(
-                "my-vg {{\nid = \"g-1\"\n{setting}\nphysical_volumes {{\n\npv0 {{\nid = \"a-1\"\ndevice_id = \"x\"\n}}\n\
-                 pv1 {{\nid = \"b-2\"\n}}\n}}\nlogical_volumes {{\nwww {{\nid = \"c-3\"\n}}\n}}\n}}"
+                "my-vg {{\nid = \"g-1\"\n{setting}\nphysical_volumes {{\n\npv0 {{\nid = \"a-1\"\n\
+                 device_id = \"x\"\n}}\npv1 {{\nid = \"b-2\"\n}}\n}}\n\
+                 logical_volumes {{\nwww {{\nid = \"c-3\"\n}}\n}}\n}}"
             )
         };
         let group =

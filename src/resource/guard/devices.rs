@@ -86,8 +86,8 @@ impl Finder {
 
     fn add_file_system(&'static self, device: Device, disks: &Disks, search: Search, found: &mut Found) {
         match self.labels.of(std::slice::from_ref(&device), search != Search::Quick).remove(0) {
-            // The flag of a disk holds for all its partitions, of which one may be the quorum disk. The kernel's list of
-            // them may be outdated, if another node has wiped the disk.
+            // The flag of a disk holds for all its partitions, of which one may be the quorum disk. The
+            // kernel's list of them may be outdated, if another node has wiped the disk.
             Known::Label(label) if label.is_for_all_nodes || label.is_partitioned => return,
             Known::Label(label) => {
                 if let Some(needs) = label.needs {

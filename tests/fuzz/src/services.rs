@@ -13,8 +13,8 @@ use crate::input::Input;
 
 const NAMES: [&str; 3] = ["web", "db", "mail"];
 
-/// Three services with different rules, each of a unit and a port. The unit of the last one is exclusive, so a stop that
-/// names a node is a repair of that service.
+/// Three services with different rules, each of a unit and a port. The unit of the last one is exclusive, so a stop
+/// that names a node is a repair of that service.
 pub fn configured() -> Services {
     let resource = |kind| Resource {
         kind,

@@ -12,7 +12,7 @@ use quorate::ui::query::Query;
 use quorate::ui::usage;
 
 /// First words in the agent's messages that are keys of the configuration, arguments, or other programs.
-const NO_COMMANDS: &str = "ansi apart_from dlm dlm_tool dmesg dumb echo fsck journalctl json length lsblk \
+const NO_COMMANDS: &str = "ansi apart_from chattr dlm dlm_tool dmesg dumb echo fsck journalctl json length lsblk \
     multipath multipathd options port previous_key systemctl type vgchange";
 /// Files whose messages are about the console only.
 const CONSOLE_FILES: [&str; 2] = ["src/ui/usage.rs", "src/ui/console/"];

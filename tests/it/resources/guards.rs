@@ -575,9 +575,7 @@ fn x8_a_shutdown_drops_the_claim_and_keeps_the_flag() {
 fn a_bare_mount_point_takes_no_writes() {
     isolated(|| {
         let _disk = Guarded::ext4();
-        sh(
-            "mkdir -p /run/www/html; echo old >/run/www/html/index; echo old >/run/outside; ln /run/outside /run/www/link",
-        );
+        sh("mkdir -p /run/www/html; echo old | tee /run/www/html/index /run/outside; ln /run/outside /run/www/link");
         let node = Node::standby();
         for write in ["touch /run/www/new", "touch /run/www/html/new", "echo new >/run/www/html/index"] {
             assert!(!succeeds(write), "{write}");

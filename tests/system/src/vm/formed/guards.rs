@@ -1,4 +1,4 @@
-//! The trials of the guards (docs/internals/protocol/guards.md). Each changes the cluster for good, and so is a scenario.
+//! The trials of the guards (docs/internals/protocol/guards.md). Each changes the cluster for good.
 
 pub const ON_PARTITION: &str = concat!(
     include_str!("guards/tools.txt"),
