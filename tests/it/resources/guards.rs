@@ -12,7 +12,7 @@ use quorate::resource::guard::client::announce_devices;
 
 use super::agent::{resource, service};
 use super::mounts::Disk;
-use super::rig::{Background, exists, isolated, read, script, sh, text};
+use super::rig::{Background, exists, isolated, own_cgroup, read, script, sh, text};
 use crate::support::lab::Lab;
 use crate::support::process::{Agent, wait_for, wait_until};
 use crate::support::text::unwrapped;
@@ -127,6 +127,14 @@ impl Guarded {
 
 impl Drop for Guarded {
     fn drop(&mut self) {
+        // A keeper outlives its agent for a moment, in which it may set the flag again.
+        let is_keeper = |pid: &&str| read(&format!("/proc/{pid}/cmdline")).contains("guard-devices");
+        wait_until("the keepers of this test have ended", || {
+            let all = read(&format!("/sys/fs/cgroup{}/cgroup.procs", own_cgroup()));
+            let keepers: Vec<&str> = all.lines().filter(is_keeper).collect();
+            keepers.iter().for_each(|pid| _ = succeeds(&format!("kill -KILL {pid}")));
+            keepers.is_empty()
+        });
         sh(&format!("blockdev --setrw {}", self.0.path));
     }
 }

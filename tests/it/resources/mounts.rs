@@ -30,6 +30,8 @@ pub struct Disk {
 impl Disk {
     pub fn new(file: &str) -> Disk {
         let path = sh(&format!("truncate -s '>16M' {file}; {ATTACH} {file}"));
+        // The kernel keeps the flag of an earlier user of the loop device.
+        sh(&format!("blockdev --setrw {path}"));
         Disk { _open: File::open(&path).unwrap(), path }
     }
 }
@@ -458,7 +460,8 @@ fn a_protected_ext4_is_mounted() {
     isolated(|| {
         let (rig, _disk) = formatted("");
         sh("mkfs.ext4 -qF -O mmp /run/disk");
-        for operation in [Start, Check, Stop] {
+        assert!(rig.expect(Start, Done).starts_with("mmp delays each failover"));
+        for operation in [Check, Stop] {
             assert_eq!(rig.expect(operation, Done), "");
         }
     });
