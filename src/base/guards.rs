@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What an operation does to the guards of its service.
+/// The effect of an operation on the guards of its service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Guarding {
     /// Nothing.
@@ -29,7 +29,7 @@ impl Guarding {
     }
 }
 
-/// What is wrong with the guards of a service on this node.
+/// The flaws in the guards of a service on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Flaws {
     /// This node has a device of it that it does not own, and cannot guard.

@@ -258,7 +258,7 @@ pub enum Action {
         resource: u8,
         /// The operation.
         operation: Operation,
-        /// What it does to the guards of the service's devices.
+        /// Its effect on the guards of the service's devices.
         guarding: Guarding,
         /// Time limit of the operation.
         timeout_ms: u32,

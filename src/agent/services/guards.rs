@@ -186,7 +186,7 @@ impl Guards {
         self.socket.is_none()
     }
 
-    /// What is wrong with the guards of each of these services.
+    /// The flaws in the guards of each of these services.
     pub fn flaws(&self, services: &[ServiceSpec]) -> [Flaws; SERVICES_MAX] {
         std::array::from_fn(|index| services.get(index).map(|spec| self.flaws_of(spec.id)).unwrap_or_default())
     }

@@ -44,7 +44,7 @@ pub struct Resources {
     has_booted: bool,
     /// The guards of their devices.
     pub guards: Guards,
-    /// What `guards` was last told; `None` if the definitions have changed since.
+    /// The state last sent to `guards`; `None` if the definitions have changed since.
     guarded_for: Option<(u32, DiskSet, Phase)>,
     /// See `Task::mounts_are_under_way`.
     pub mounts_are_under_way: bool,

@@ -69,7 +69,7 @@ impl DiskTests<'_> {
         }
         let action = Action::CheckDisk { disk: unit.into(), is_blank: is_blank(own, unit) };
         plan.on(0, &format!("Test the reservations of {path}"), action, command);
-        // Whoever agrees to a new disk agrees to its test.
+        // Consent to a new disk includes its test.
         plan.steps.last_mut().into_iter().for_each(|step| step.is_routine = true);
     }
 }

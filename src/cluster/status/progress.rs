@@ -56,7 +56,7 @@ fn of_repair(service: &ServiceStatus<'_>, node: NodeId) -> Progress {
     if report.state == State::Stopping {
         return Waiting;
     }
-    // What another node has found by now ends with a stop, which this request does not repeat.
+    // Only a stop ends a finding on another node, and this request does not repeat the stop.
     let is_barred = !service.nodes_in(State::Found).is_subset(NodeSet::of(node));
     if !report.is_repair() || is_barred || !service.tainted().is_subset(NodeSet::of(node)) {
         return Failed;
