@@ -161,18 +161,28 @@ pub fn in_other_namespace(number: &str) -> Option<String> {
     Process::all().find(holds).map(|process| process.name())
 }
 
-/// A process that has one of these block devices open for writing, and that device. The agent has, for its SCSI
-/// commands, and does not count.
-pub fn writer_of(devices: &[PathBuf]) -> Option<(String, PathBuf)> {
+/// The processes that have one of these block devices open for writing, each with that device. The agent has, for its
+/// SCSI commands, and does not count.
+pub fn writers_of(devices: &[PathBuf]) -> impl Iterator<Item = (Pid, PathBuf)> {
     let nodes: Vec<_> = devices.iter().filter_map(|path| fs::metadata(path).ok()).collect();
-    let named = |number: String| devices.iter().find(|path| device::number(path).as_ref() == Some(&number));
-    // Rule S9: a user's millions of descriptors must not delay a failover.
-    let mut suspects = Process::all().filter(|process| Some(process.0) != getppid() && process.may_open(&nodes));
-    suspects.find_map(|process| {
-        let mut files = fs::read_dir(process.1.join("fd")).into_iter().flatten().flatten();
+    let named = move |number: String| devices.iter().find(|path| device::number(path).as_ref() == Some(&number));
+    let agent = getppid();
+    Process::all().filter(move |process| Some(process.0) != agent).filter_map(move |process| {
+        let mut files = fs::read_dir(process.1.join("fd")).into_iter().flatten().flatten().peekable();
+        // Many processes are threads of the kernel, which have no files.
+        files.peek()?;
+        // Rule S9: a user's millions of descriptors must not delay a failover.
+        if !process.may_open(&nodes) {
+            return None;
+        }
         let path = files.find_map(|file| named(process.written_by(&file)?))?;
-        Some((process.name(), path.clone()))
+        Some((process.0, path.clone()))
     })
+}
+
+/// The name of the first of `writers_of`, and its device.
+pub fn writer_of(devices: &[PathBuf]) -> Option<(String, PathBuf)> {
+    writers_of(devices).next().map(|(pid, path)| (name(pid), path))
 }
 
 /// Describes what keeps a file system in use although its users were killed.

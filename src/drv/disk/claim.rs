@@ -167,13 +167,15 @@ pub fn has_writes_in_flight(device: &Path) -> bool {
     counts.is_some_and(|counts| counts.split_ascii_whitespace().nth(1).is_some_and(|writes| writes != "0"))
 }
 
-/// A loop device that could write to one of these devices, and that device.
-pub fn writing_loop_device(devices: &[PathBuf]) -> Option<(String, PathBuf)> {
-    devices.iter().find_map(|device| {
-        let writes = |dir: &PathBuf| attribute(dir, "ro").as_deref() == Some("0");
-        let dir = loop_devices_on(number_of(device).as_slice()).into_iter().find(writes)?;
-        Some((node(&dir).display().to_string(), device.clone()))
-    })
+/// The loop devices that could write to one of these devices, each with that device.
+pub fn writing_loop_devices(devices: &[PathBuf]) -> Vec<(PathBuf, PathBuf)> {
+    let numbers: Vec<u64> = devices.iter().filter_map(|device| number_of(device)).collect();
+    let with_device = |dir: PathBuf| {
+        let below = backing_device(&dir)?;
+        Some((node(&dir), devices.iter().find(|device| number_of(device) == Some(below))?.clone()))
+    };
+    let writes = |dir: &PathBuf| attribute(dir, "ro").as_deref() == Some("0");
+    loop_devices_on(&numbers).into_iter().filter(writes).filter_map(with_device).collect()
 }
 
 /// The `dev_t` of a block device.
@@ -198,9 +200,13 @@ fn writer(numbers: &[u64]) -> Option<String> {
 /// The directories of the loop devices that have one of these as their file. They are no holders, and claim nothing.
 fn loop_devices_on(numbers: &[u64]) -> Vec<PathBuf> {
     let _turn = lock_listing();
-    let is_it =
-        |file: String| file.starts_with("/dev/") && number_of(file.as_ref()).is_some_and(|it| numbers.contains(&it));
-    entries(DISKS.as_ref()).filter(|dir| attribute(dir, "loop/backing_file").is_some_and(is_it)).collect()
+    entries(DISKS.as_ref()).filter(|dir| backing_device(dir).is_some_and(|it| numbers.contains(&it))).collect()
+}
+
+/// The `dev_t` of the block device that the loop device with this directory has as its file.
+fn backing_device(dir: &Path) -> Option<u64> {
+    let file = attribute(dir, "loop/backing_file").filter(|file| file.starts_with("/dev/"))?;
+    number_of(file.as_ref())
 }
 
 /// Removes all SCSI paths with this unique WWID from the kernel, and fails the I/O that they or their map have queued.

@@ -15,6 +15,7 @@ pub mod requests;
 mod service;
 mod table;
 pub mod wishes;
+mod writers;
 
 pub use devices::overlap_between;
 pub(super) use operation::{has_flag, is_anothers, is_up, release, restore, verify};

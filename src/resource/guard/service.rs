@@ -1,29 +1,23 @@
 //! The keeper's work for one service: raises, verifies and lifts the guards of its devices.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use super::devices::{Disks, Finder, Found, Search};
 use super::requests::{Request, Verdict};
-use super::table::{Device, INHERITED, Table};
+use super::table::{self, Device, INHERITED, Table};
 use super::wishes::{Guarded, Source, Wishes};
-use super::{directories, fstab};
+use super::{directories, fstab, writers};
 use crate::base::ServiceId;
 use crate::base::guards::Flaws;
-use crate::drv::disk::{claim, scan};
 use crate::drv::mount::fstab::FILE;
-use crate::drv::sys;
-use crate::resource::{device, users};
+use crate::resource::device;
 
 /// Interval between attempts to get the turn.
 const RETRY: Duration = Duration::from_millis(1);
-/// A program that has written nothing for this long since the flag was set has left its last write(2).
-const STILL_FOR: Duration = Duration::from_millis(250);
 /// The keeper's end waits this long for work that is under way.
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
@@ -242,7 +236,7 @@ impl Work<'_> {
         match self.overlap(&found.devices) {
             Some(overlap) => Verdict::Overlaps(overlap),
             // Rule S12: it can write nothing, but would fail a failover to this node.
-            None if verdict == Verdict::Done => writer_of(&paths_of(&found.devices)).unwrap_or(verdict),
+            None if verdict == Verdict::Done => writers::any_of(&paths_of(&found.devices)).unwrap_or(verdict),
             None => verdict,
         }
     }
@@ -261,7 +255,7 @@ impl Work<'_> {
         // A device without a guard has been released before, and its writer is the repair.
         entries.retain(|entry| entry.source().is_some());
         let paths: Vec<PathBuf> = entries.iter().map(|entry| entry.device.path.clone()).collect();
-        if let Some(verdict) = writer_of(&paths) {
+        if let Some(verdict) = writers::any_of(&paths) {
             return verdict;
         }
         self.look_at_system(&devices);
@@ -309,13 +303,13 @@ impl Work<'_> {
         if spares_writers {
             let is_open = |device: &&Device| !device::is_read_only(&device.path);
             let paths: Vec<PathBuf> = devices.iter().filter(is_open).map(|device| device.path.clone()).collect();
-            if let Some(verdict) = writer_of(&paths) {
+            if let Some(verdict) = writers::any_of(&paths) {
                 return verdict;
             }
         }
         let mut verdict = self.raise_all(&found);
-        if verdict == Verdict::Done && !spares_writers {
-            verdict = self.await_last_writes(&devices);
+        if verdict == Verdict::Done {
+            verdict = drain_after_writers(&devices);
         }
         if verdict == Verdict::Done {
             self.service.released.lock().unwrap().clear();
@@ -324,23 +318,9 @@ impl Work<'_> {
         self.look_at_system(&devices);
         match verdict {
             // No node is reset under a program such as fsck.
-            Verdict::Held(_) => writer_of(&paths_of(&devices)).unwrap_or(verdict),
+            Verdict::Held(_) => writers::any_of(&paths_of(&devices)).unwrap_or(verdict),
             _ => verdict,
         }
-    }
-
-    /// Rule X4: the kernel tests the flag only when a write(2) begins. A long one goes on filling the cache.
-    fn await_last_writes(&self, devices: &[Device]) -> Verdict {
-        let Some(writer) = writer_of(&paths_of(devices)) else { return Verdict::Done };
-        let written =
-            || devices.iter().map(|device| Some(scan::sectors_moved(device.id.number)?.1)).collect::<Vec<_>>();
-        let before = written();
-        std::thread::sleep(STILL_FOR);
-        for file in devices.iter().filter_map(|device| File::open(&device.path).ok()) {
-            let _ = sys::drop_block_cache(file.as_fd());
-        }
-        // The stop asks again.
-        if written() == before { Verdict::Done } else { writer }
     }
 
     fn refresh(&self) -> Verdict {
@@ -389,9 +369,10 @@ fn gravest(verdicts: impl IntoIterator<Item = Verdict>) -> Verdict {
     faults.min_by_key(|verdict| !matches!(verdict, Verdict::Held(_))).unwrap_or(Verdict::Done)
 }
 
-/// A program or a loop device that could write to one of these devices if it had no flag.
-fn writer_of(paths: &[PathBuf]) -> Option<Verdict> {
-    paths.first()?;
-    let (writer, path) = users::writer_of(paths).or_else(|| claim::writing_loop_device(paths))?;
-    Some(Verdict::Written(format!("{writer} has {} open for writing", path.display())))
+/// Rule X4: writes back all that was written to these devices up to their flags.
+fn drain_after_writers(devices: &[Device]) -> Verdict {
+    let mut paths = paths_of(devices);
+    paths.retain(|path| device::is_read_only(path));
+    // Also without a writer: one may have ended since the guard wrote the cache back.
+    writers::await_last_writes(&paths).unwrap_or_else(|| gravest(paths.iter().map(|path| table::drain_again(path))))
 }

@@ -121,17 +121,9 @@ impl Entry {
 
     /// Raises the guard for this source, or verifies it.
     pub fn raise(&self, source: u32, claims: Claims) -> Verdict {
-        let path = &self.device.path;
         let mut state = self.state.lock().unwrap();
         *self.source.lock().unwrap() = Some(source);
-        match self.raise_locked(&mut state, claims) {
-            Ok(()) => Verdict::Done,
-            Err(error) if device::is_unreachable(&error) => Verdict::Done,
-            Err(error) if is_busy(&error) => {
-                Verdict::Held(format!("{} is mounted, or a program such as fsck has claimed it", path.display()))
-            }
-            Err(error) => Verdict::failed(&error, format_args!("guard {}", path.display())),
-        }
+        verdict_of(self.raise_locked(&mut state, claims), &self.device.path)
     }
 
     /// Verifies the guard, unless it was lifted or taken over meanwhile.
@@ -174,10 +166,7 @@ impl Entry {
             File::create(&self.record)?;
             sys::set_read_only(file.as_fd(), true)?;
         }
-        sys::drop_block_cache(file.as_fd())?;
-        if !soon(|| !claim::has_writes_in_flight(path)) {
-            return Err(io::Error::from_raw_os_error(libc::ETIMEDOUT));
-        }
+        drain(file, path)?;
         state.is_drained = true;
         Ok(())
     }
@@ -232,6 +221,32 @@ impl Entry {
     }
 }
 
+/// The verdict on an attempt to guard the device.
+fn verdict_of(result: io::Result<()>, path: &Path) -> Verdict {
+    match result {
+        Ok(()) => Verdict::Done,
+        Err(error) if device::is_unreachable(&error) => Verdict::Done,
+        Err(error) if is_busy(&error) => {
+            Verdict::Held(format!("{} is mounted, or a program such as fsck has claimed it", path.display()))
+        }
+        Err(error) => Verdict::failed(&error, format_args!("guard {}", path.display())),
+    }
+}
+
+/// Writes the cache back, and sees that no write is in flight.
+fn drain(file: &File, path: &Path) -> io::Result<()> {
+    sys::drop_block_cache(file.as_fd())?;
+    if !soon(|| !claim::has_writes_in_flight(path)) {
+        return Err(io::Error::from_raw_os_error(libc::ETIMEDOUT));
+    }
+    Ok(())
+}
+
+/// Drains a device that has its guard.
+pub fn drain_again(path: &Path) -> Verdict {
+    verdict_of(open(path, 0).and_then(|file| drain(&file, path)), path)
+}
+
 /// Opens for reading only. udev would make the partitions of a disk anew after it was open for writing.
 fn open(path: &Path, flags: i32) -> io::Result<File> {
     File::options().read(true).custom_flags(flags | libc::O_NONBLOCK).open(path)
@@ -242,7 +257,7 @@ fn is_busy(error: &io::Error) -> bool {
 }
 
 /// True if the condition holds within `SETTLE`.
-fn soon(holds: impl Fn() -> bool) -> bool {
+pub fn soon(mut holds: impl FnMut() -> bool) -> bool {
     let until = Instant::now() + SETTLE;
     while !holds() {
         if Instant::now() >= until {
