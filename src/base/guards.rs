@@ -36,6 +36,8 @@ pub struct Flaws {
     pub is_unguarded: bool,
     /// A bare mount point has files, which the mount would hide.
     pub hides_files: bool,
+    /// A bare mount point has refused to become immutable.
+    pub has_open_mount_point: bool,
     /// The gravest line of /etc/fstab for one of its file systems.
     pub fstab: Option<FstabLine>,
 }

@@ -164,6 +164,9 @@ fn guards(facts: &Facts<'_>, emit: Emit<'_>) {
         if flaws.hides_files {
             emit(Trouble::HiddenFiles.after(0).of_service(index));
         }
+        if flaws.has_open_mount_point {
+            emit(Trouble::OpenMountPoint.after(0).of_service(index));
+        }
     }
 }
 

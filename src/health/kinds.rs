@@ -108,6 +108,7 @@ troubles! {
     OpenDlm, "open-dlm", Notice, "users of this node can connect to the DLM";
     FstabLine, "fstab-line", Notice, "/etc/fstab has a line for a file system of a service";
     HiddenFiles, "hidden-files", Notice, "a mount point of a service has files on the root disk";
+    OpenMountPoint, "open-mount-point", Notice, "a mount point of a service is writable while nothing is mounted";
 }
 
 const _: () = assert!(Trouble::ALL.len() <= u64::BITS as usize, "`Troubles` has a bit for each kind");

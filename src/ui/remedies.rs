@@ -256,6 +256,12 @@ pub const fn remedy(trouble: Trouble) -> Remedy {
              these files. The directory is immutable, and the agent makes it so again within 10 s.",
             "alerts.md",
         ),
+        Trouble::OpenMountPoint => (
+            "Make room in /var/lib/quorate, or see why `chattr +i DIRECTORY` fails.",
+            "While nothing is mounted there, a program could put files into the mount point, where the service never \
+             sees them. The service's own disks are not at risk. The agent tries again every 10 s.",
+            "alerts.md",
+        ),
         Trouble::StrayCopy => (
             "`quorate service list` names the node.",
             "A daemon of the service runs on a node where the cluster has not started it. Find out what has \

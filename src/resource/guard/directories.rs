@@ -3,7 +3,10 @@
 
 use std::path::{Path, PathBuf};
 
+use rustix::fs::Access;
+
 use super::wishes::{Guarded, Wishes};
+use crate::base::guards::Flaws;
 use crate::drv::mount::MountTable;
 use crate::resource::immutable::Records;
 use crate::resource::mount_point;
@@ -16,10 +19,10 @@ fn all_of(wishes: &Wishes) -> Vec<PathBuf> {
     names.map(|name| mount_point::resolve(name).into()).collect()
 }
 
-/// Makes the bare mount points of a service immutable. True if one of them has files.
-pub fn protect(service: &Guarded, wishes: &Wishes) -> bool {
+/// Makes the bare mount points of a service immutable, and returns what is wrong with them.
+pub fn protect(service: &Guarded, wishes: &Wishes) -> Flaws {
     let (records, all) = (Records::of_services(&wishes.records), all_of(wishes));
-    let mut hides_files = false;
+    let mut flaws = Flaws::default();
     for directory in service.directories.iter().map(|name| PathBuf::from(mount_point::resolve(name))) {
         let is_in_a_service = all.iter().any(|outer| *outer != directory && directory.starts_with(outer));
         // A mistake in the configuration must not freeze the system.
@@ -30,10 +33,12 @@ pub fn protect(service: &Guarded, wishes: &Wishes) -> bool {
         }
         // No start depends on this, and each round tries again.
         let _ = mount_point::create(&directory);
-        let _ = records.protect(&directory);
-        hides_files |= has_files(&directory);
+        let has_failed = records.protect(&directory).is_err();
+        // A root file system that is read-only needs no flag.
+        flaws.has_open_mount_point |= has_failed && rustix::fs::access(&directory, Access::WRITE_OK).is_ok();
+        flaws.hides_files |= has_files(&directory);
     }
-    hides_files
+    flaws
 }
 
 /// Makes the mount points writable that no service has any more.

@@ -342,10 +342,10 @@ impl Work<'_> {
         if !self.wishes.phase.is_up || devices.is_empty() {
             return;
         }
-        let hides_files = directories::protect(self.guarded, self.wishes);
+        let of_directories = directories::protect(self.guarded, self.wishes);
         let text = String::from_utf8_lossy_owned(std::fs::read(FILE).unwrap_or_default());
         let fstab = fstab::line_for(&text, self.guarded, &paths_of(devices));
-        self.service.findings.lock().unwrap().flaws = Flaws { hides_files, fstab, is_unguarded: false };
+        self.service.findings.lock().unwrap().flaws = Flaws { fstab, ..of_directories };
     }
 }
 

@@ -110,6 +110,7 @@ fn service_clause(row: &Row<'_>, reason: Reason, f: &mut Formatter<'_>) -> fmt::
         Trouble::Standby => write!(f, "service {name} cannot fail over to {nodes}"),
         Trouble::Unguarded => write!(f, "this node could write to a device of service {name}"),
         Trouble::HiddenFiles => write!(f, "a mount point of service {name} has files on this node's root disk"),
+        Trouble::OpenMountPoint => write!(f, "this node cannot make a mount point of service {name} immutable"),
         Trouble::FstabFailsBoot if let Some(line) = fstab => {
             write!(
                 f,
@@ -180,6 +181,10 @@ pub fn advise(snapshot: &Snapshot<'_>, reason: Reason, emit: Emit<'_>) -> fmt::R
         Trouble::FstabLine => emit(format_args!("{}. Remove the line", fmt::from_fn(|f| clause(snapshot, reason, f)))),
         Trouble::HiddenFiles => emit(format_args!(
             "{}, where the service cannot see them. See `quorate explain hidden-files`",
+            fmt::from_fn(|f| clause(snapshot, reason, f))
+        )),
+        Trouble::OpenMountPoint => emit(format_args!(
+            "{}. See `quorate explain open-mount-point`",
             fmt::from_fn(|f| clause(snapshot, reason, f))
         )),
         Trouble::StrayCopy | Trouble::Stranded => {

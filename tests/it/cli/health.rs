@@ -281,6 +281,7 @@ fn a_flaw_of_the_guards_names_its_service_and_the_way_out() {
         (Flaws { fstab: line(true), ..well }, "fstab-fails-boot", ["degraded", "degraded"]),
         (Flaws { fstab: line(false), ..well }, "fstab-line", ["ok", "ok"]),
         (Flaws { hides_files: true, ..well }, "hidden-files", ["ok", "ok"]),
+        (Flaws { has_open_mount_point: true, ..well }, "open-mount-point", ["ok", "ok"]),
     ];
     let mut screens = String::new();
     for (flaws, kind, want) in cases {
