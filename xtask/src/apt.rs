@@ -48,6 +48,7 @@ const FOR_RESOURCES: &[Need] = &[
     need("/sbin/mkfs.xfs", "xfsprogs"),
     need("/sbin/mkfs.btrfs", "btrfs-progs"),
     need("/sbin/lvm", "lvm2"),
+    need("/usr/bin/qemu-io", "qemu-utils"),
     need("/usr/bin/pgrep", "procps"),
     need("/usr/bin/ip", "iproute2"),
     need("/usr/sbin/nft", "nftables"),

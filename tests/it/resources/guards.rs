@@ -248,10 +248,11 @@ fn x2_no_tool_writes_to_a_guarded_device() {
             "tune2fs -L mine /run/disk",
             "dd if=/dev/zero of=/run/disk count=8 conv=fsync",
             "blkdiscard -f /run/disk",
+            "qemu-io -f raw -c 'write 0 4k' -c flush /run/disk",
         ] {
             assert!(!succeeds(tool), "{tool}");
         }
-        sh("e2fsck -fn /run/disk; blkid -p /run/disk; sync");
+        sh("qemu-io -r -f raw -c 'read 0 4k' /run/disk; e2fsck -fn /run/disk; blkid -p /run/disk; sync");
         assert_eq!(disk.sectors_written(), before);
     });
 }
@@ -266,6 +267,34 @@ fn x2_a_mount_that_came_first_gets_no_flag_and_is_adopted() {
         assert!(!disk.has_flag());
         node.agent.wait_line("Service web is running");
         sh("touch /run/www/file; sync");
+    });
+}
+
+#[test]
+fn x2_a_guard_is_not_up_while_a_write_is_in_flight() {
+    /// The file system with the disk's image.
+    struct Frozen;
+    impl Drop for Frozen {
+        fn drop(&mut self) {
+            sh("fsfreeze --unfreeze /run/images");
+        }
+    }
+    isolated(|| {
+        let _images = Guarded::new("images", "mkfs.ext4 -q");
+        sh("mv /run/images /run/outer; mkdir /run/images; mount /run/outer /run/images");
+        let disk = Guarded(Disk::new("/run/images/disk"));
+        sh(&format!("mkfs.ext4 -q {0}; ln -s {0} /run/disk", disk.0.path));
+        let node = Node::standby();
+        let keeper = node.keeper();
+        sh(&format!("kill -STOP {keeper}; blockdev --setrw /run/disk; fsfreeze --freeze /run/images"));
+        let frozen = Frozen;
+        sh("dd if=/dev/zero of=/run/disk bs=4k seek=4000 count=1 oflag=direct >/dev/null 2>&1 &");
+        wait_until("the write hangs", || !disk.attribute("inflight").ends_with(" 0"));
+        sh(&format!("kill -CONT {keeper}"));
+        node.wait_says("status", "this node could write to a device of service web");
+        drop(frozen);
+        node.wait_says("check", "OK");
+        assert!(disk.is_guarded());
     });
 }
 
@@ -592,6 +621,22 @@ fn a_bare_mount_point_takes_no_writes() {
         node.wait_says("status", "a mount point of service web has files on this node's root disk");
         node.run("service start web");
         sh("touch /run/www/new");
+    });
+}
+
+#[test]
+fn a_mount_point_that_stays_writable_is_a_notice() {
+    isolated(|| {
+        let _disk = Guarded::ext4();
+        let node = Node::standby();
+        let records = sh(&format!("dirname $(find {} -name run-www)", node.lab.dir.display()));
+        sh(&format!("mount --bind -o ro {records} {records}; chattr -i /run/www"));
+        node.wait_says("status", "cannot make a mount point of service web immutable");
+        node.run("check");
+        sh(&format!("umount {records}"));
+        node.look();
+        assert!(!succeeds("touch /run/www/new"));
+        wait_until("the notice is gone", || !node.run("status").contains("immutable"));
     });
 }
 
