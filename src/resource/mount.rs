@@ -196,6 +196,24 @@ impl Mount<'_> {
         self.mount(path, file_system::identify(&file, self.device, self.file_system, cx)?, cx)
     }
 
+    /// The device, once udev has made and closed it. Fails if a program has it open for writing.
+    fn await_unused(&self, cx: &Context<'_>) -> Result<PathBuf, Fault> {
+        loop {
+            if let Some(path) = device::find(self.device)
+                && is_free(&path, cx)
+                && users::writer_of(std::slice::from_ref(&path)).is_none()
+            {
+                return Ok(path);
+            }
+            if cx.elapsed_ms() >= SETTLE_MS || !cx.may_retry() {
+                break;
+            }
+        }
+        let path = device::find(self.device).ok_or(Fault::NoDevice)?;
+        require_no_writer(&path, cx)?;
+        Ok(path)
+    }
+
     /// Checks that nothing is in the way of mounting the device, and returns the type of its file system.
     fn inspect(&self, path: &Path, cx: &Context<'_>) -> Result<&str, Fault> {
         self.require_place(path, cx)?;
@@ -418,11 +436,7 @@ impl Resource for Mount<'_> {
         if let Some(path) = device::held(cx).filter(|path| cx.memory().started && is_mounted_out_of_sight(path, cx)) {
             return self.mount_again(&path, cx);
         }
-        let is_ready =
-            || device::find(self.device).is_some_and(|path| is_free(&path, cx) && users::writer_of(&[path]).is_none());
-        while !is_ready() && cx.elapsed_ms() < SETTLE_MS && cx.may_retry() {}
-        let path = device::find(self.device).ok_or(Fault::NoDevice)?;
-        require_no_writer(&path, cx)?;
+        let path = self.await_unused(cx)?;
         let kind = self.inspect(&path, cx)?;
         device::hold(&path, cx);
         self.mount_afresh(&path, kind, cx)?;
