@@ -153,8 +153,8 @@ pub fn outdated(snapshot: &Snapshot<'_>, stuck_only: bool, emit: Emit<'_>) -> fm
         let (name, on) = (WithNames(snapshot, id), snapshot.name(node));
         match state {
             State::Stuck => emit(format_args!(
-                "{name}, with its old configuration, cannot be stopped on {on}; see `events` there. If no part of it \
-                 is running, `service forget {name}` drops it"
+                "{name}, with its old configuration, cannot be stopped on {on}; see `events` there. If only the status \
+                 of a script or a unit is wrong, `service forget {name}` drops it"
             ))?,
             _ if stuck_only => {}
             _ => emit(format_args!("{name}, with its old configuration, has not stopped on {on} yet"))?,
