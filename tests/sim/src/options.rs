@@ -14,7 +14,7 @@ const APPLIES_STREAM: u64 = 0x5157_4f52_4d00_0059;
 /// Selects the seeds whose disks behave as on Hyper-V or Azure.
 const HYPERV_STREAM: u64 = 0x5157_4f52_4d00_005a;
 /// Twice the keep-alive time of the simulated NVMe hosts.
-const SILENT_HOST_MS: u32 = 10_000;
+pub(crate) const SILENT_HOST_MS: u32 = 10_000;
 /// Selects the number of lockspaces of a seed.
 const LOCKS_STREAM: u64 = 0x5157_4f52_4d00_0005;
 const OPERATORS_STREAM: u64 = 0x5157_4f52_4d00_0006;

@@ -7,13 +7,12 @@ use quorate::disk::NodeFlags;
 use super::machine::{Machine, Power};
 use super::{CLUSTER, DataDisk, Due, Resource, SESSION, World};
 use crate::check::Write;
+use crate::options::SILENT_HOST_MS;
 use crate::queue::{MS, Micros, S};
 use crate::unit::Nexus;
 
 /// The longest time of a write inside a unit, as measured on LIO with a slow disk (docs/internals/targets.md).
 const WORK_MAX: Micros = 6 * S;
-/// The time after which an NVMe target gives up a frozen host.
-const KEEP_ALIVE_ENDS: Micros = 11 * S;
 /// The time in which a member that is able to has to remove a key that has come back. It needs about a second.
 const REMOVAL_MAX: Micros = 20 * S;
 
@@ -190,14 +189,18 @@ impl World {
         let key = target.key_of(nexus).or_else(|| Some(of_initiator().filter(|_| target.is_lio())?.1));
         let has_returned = key.is_some_and(|key| returned.contains(&key));
         let unguarded = *unguarded || (has_returned && !is_overdue);
-        // An operator who sets `queued_writes_ms` knows that the disk is faster than that.
-        let slowest = WORK_MAX.min(u64::from(self.options.queued_writes_ms) * MS * 6 / 7);
+        let slowest = self.slowest_write();
         let is_slow = self.rng.chance(self.options.slow_writes);
         let begins = self.now.max(self.disks[disk].holds_writes_until);
         let ends = begins + if is_slow { self.rng.between(MS, slowest) } else { self.rng.between(10, MS) };
         let flight = self.writes.get_mut(&ticket).expect("just seen");
         (flight.inside, flight.ends, flight.unguarded) = (Some(nexus), ends, unguarded);
         self.queue.push(ends, Due::WriteDone(ticket));
+    }
+
+    /// An operator who sets `queued_writes_ms` knows that the disk is faster than that.
+    fn slowest_write(&self) -> Micros {
+        WORK_MAX.min(u64::from(self.options.queued_writes_ms) * MS * 6 / 7)
     }
 
     /// Whether a target has accepted writes of this node that have not reached the medium yet.
@@ -231,7 +234,8 @@ impl World {
         let has_write = |_: &&Machine| self.options.personality.is_nvme() && self.uses_disk(node, disk);
         if let Some(machine) = self.machines.get(node).filter(frozen).filter(has_write) {
             let write = Write { who: machine.incarnation_id(), issued: self.now, under: None };
-            let (ticket, inside, ends) = (self.ticket(), Some(nexus), self.now + KEEP_ALIVE_ENDS - MS);
+            let arrives = self.now + u64::from(SILENT_HOST_MS) * MS - MS;
+            let (ticket, inside, ends) = (self.ticket(), Some(nexus), arrives + S.min(self.slowest_write()));
             self.writes.insert(ticket, WriteFlight { inside, ends, unguarded, ..self.write_flight(node, disk, write) });
             self.queue.push(ends, Due::WriteDone(ticket));
         }

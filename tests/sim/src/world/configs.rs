@@ -5,7 +5,7 @@
 //! later.
 
 use quorate::base::limits::NODES_MAX;
-use quorate::base::{ConfigStamp, Key};
+use quorate::base::{ConfigStamp, Key, NodeSet};
 use quorate::cluster::Settings;
 use quorate::cluster::status::Waiting;
 use quorate::wire::{Keys, Message, Opened};
@@ -275,6 +275,20 @@ impl World {
         // A node that catches up takes configurations that are no longer in force.
         if (0..self.machines.len()).all(|other| self.config_number(other) <= Some(number)) {
             self.detach_removed_disks(nodes, self.configs.known[number].settings.data_disks.indices());
+            self.switch_off_unfenced_writers(nodes);
+        }
+    }
+
+    /// The removal of a node is the operator's word that it is off. Operators lie wherever a fence makes up for that,
+    /// but none covers a file system that reaches beyond the data disks.
+    fn switch_off_unfenced_writers(&mut self, nodes: NodeSet) {
+        if !self.options.unfenced_mounts {
+            return;
+        }
+        for node in (0..self.machines.len()).filter(|node| !nodes.contains(node_id(*node))) {
+            if !self.machines[node].kernel.lockspaces.is_empty() {
+                self.kill(node, "removed from the cluster");
+            }
         }
     }
 
