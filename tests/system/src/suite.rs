@@ -76,6 +76,7 @@ const IN_VMS: &[(&str, Tier, &str)] = &[
     ("vm::guards-on-a-partition", Subject, "guards"),
     ("vm::guards-on-lvm", Subject, "guards-lvm"),
     ("vm::guards-neighbours", Subject, "guards-neighbours"),
+    ("vm::guards-on-nvmet", Subject, "services-short --target nvmet"),
     ("vm::thin-pool", Subject, "thin-pool"),
     ("vm::thin-pool-on-debian-12", Subject, "thin-pool --suite bookworm"),
     ("vm::setup", Subject, "setup --open-iscsi"),

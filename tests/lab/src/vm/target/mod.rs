@@ -54,10 +54,15 @@ impl Kind {
     pub fn name_disks(self, mut config: Config) -> Config {
         let Cluster { data, qdisk, mounts, .. } = &mut config.cluster;
         let disks = data.iter_mut().map(|disk| &mut disk.device).chain(qdisk.iter_mut().map(|disk| &mut disk.device));
-        for device in disks.chain(mounts.iter_mut().map(|mount| &mut mount.device)).filter(|_| self == Kind::Nvmet) {
-            *device = nvmet::device(device).as_str().try_into().expect("a device's name is short");
+        for device in disks.chain(mounts.iter_mut().map(|mount| &mut mount.device)) {
+            *device = self.device(device).as_str().try_into().expect("a device's name is short");
         }
         config
+    }
+
+    /// The name under which the guests of this target know a disk such as `lun:0`.
+    pub fn device(self, scsi: &str) -> String {
+        if self == Kind::Nvmet { nvmet::device(scsi) } else { scsi.into() }
     }
 
     /// Relaxes the configuration to the capabilities of the target. Returns a description of each change.

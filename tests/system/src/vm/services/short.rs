@@ -57,7 +57,8 @@ esac
 
 /// Creates the file system, boots two nodes, and moves the service there and back.
 pub fn run(run: &Run, story: &mut Story) -> Result<()> {
-    let (config, given_up) = run.target.suit(Config::load_with_services("two-node", SERVICE)?);
+    let service = SERVICE.replace("lun:0", &run.target.device("lun:0"));
+    let (config, given_up) = run.target.suit(Config::load_with_services("two-node", &service)?);
     given_up.iter().for_each(|what| println!("with {what}"));
     let busybox = Path::new("/bin/busybox");
     let extras = Extras::default().with_program("bin/busybox", busybox).with_program("bin/httpd", busybox);
