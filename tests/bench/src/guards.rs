@@ -36,8 +36,9 @@ impl Guards {
         let binary = self.binary.map_or_else(build::local, Ok)?;
         println!("least / median / most, in ms");
         for devices in [1, 16] {
-            let node = Node::prepare(&binary, devices)?;
-            let (boots, moves) = (0..self.rounds).map(|_| node.round()).collect::<Result<(Vec<_>, Vec<_>)>>()?;
+            // A second agent on the same disk would wait for the writes of the first one.
+            let rounds = (0..self.rounds).map(|_| Node::prepare(&binary, devices)?.round());
+            let (boots, moves) = rounds.collect::<Result<(Vec<_>, Vec<_>)>>()?;
             println!("{devices:2} devices: agent answers {}, stop and start {}", spread(boots), spread(moves));
         }
         Ok(())
@@ -62,7 +63,7 @@ impl Node {
         let mut source = CLUSTER.replace("@KEY", &"5a".repeat(32));
         for index in 0..count {
             let image = node.file(&format!("{index}.img"));
-            process::output(Command::new("mkfs.ext4").args(["-q", &image, "32M"]))?;
+            process::output(Command::new("mkfs.ext4").args(["-q", "-E", "lazy_itable_init=0", &image, "32M"]))?;
             let device = process::text(Command::new("losetup").args(["--find", "--show", &image]))?.trim().to_owned();
             let directory = node.file(&index.to_string());
             source +=
