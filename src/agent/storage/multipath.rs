@@ -121,7 +121,9 @@ impl Multipath {
     /// Has a path failed with writes in flight since the last call? This covers the paths of NVMe too.
     pub fn has_given_up_writes(&mut self) -> bool {
         let path = self.failovers.look();
-        if let Some(path) = path.as_ref().filter(|_| !self.was_giving_up) {
+        if !self.was_giving_up
+            && let Some(path) = &path
+        {
             log::warn!("data disk {}: path {} had writes in flight when it failed", self.name, path.display());
         }
         self.was_giving_up = path.is_some();

@@ -114,7 +114,10 @@ fn is_blank(own: &Survey, unit: &str) -> bool {
 /// The settings that the disk needs, if it has passed the test since this machine has booted. A blank disk is tested
 /// again, since that needs nobody's word.
 fn earlier_result(own: &Survey, unit: &str) -> Option<Vec<String>> {
-    let result = own.all(&format!("tested {unit}")).pop().filter(|_| !is_blank(own, unit))?;
+    if is_blank(own, unit) {
+        return None;
+    }
+    let result = own.all(&format!("tested {unit}")).pop()?;
     Some(result.split_terminator(';').map(String::from).collect())
 }
 

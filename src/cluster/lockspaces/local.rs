@@ -215,7 +215,9 @@ impl LocalLockspaces {
         let mut has_changed = false;
         for lockspace in self.table.iter_mut().flatten() {
             let mut held_for = NodeSet::EMPTY;
-            if let Some((_, roster)) = lockspace.started.as_ref().filter(|_| lockspace.is_unfenced) {
+            if lockspace.is_unfenced
+                && let Some((_, roster)) = &lockspace.started
+            {
                 held_for = roster.members.iter().filter(|node| may_run(*node, roster.incarnations.of(*node))).collect();
             }
             has_changed |= core::mem::replace(&mut lockspace.held_for, held_for) != held_for;

@@ -137,9 +137,14 @@ impl Node {
     /// # Errors
     /// The reason why not.
     pub fn may_confirm_off(&self, node: NodeId) -> Result<EvictionRequest, RequestRefused> {
-        let view = self.state.member.committed().filter(|_| self.lockspaces.held_for().contains(node));
-        let for_a_lockspace = view.map(|view| EvictionRequest { node, incarnation: view.incarnations.of(node) });
-        proof::may_confirm_off(&self.cx, &self.state, node).or_else(|why| for_a_lockspace.ok_or(why))
+        let for_a_fence = proof::may_confirm_off(&self.cx, &self.state, node);
+        if for_a_fence.is_err()
+            && self.lockspaces.held_for().contains(node)
+            && let Some(view) = self.state.member.committed()
+        {
+            return Ok(EvictionRequest { node, incarnation: view.incarnations.of(node) });
+        }
+        for_a_fence
     }
 
     /// Why no further incarnation may begin in this boot once this one has left; `None` if one may.

@@ -99,7 +99,7 @@ impl Failovers {
             }
             exists
         });
-        failed.filter(|_| has_data_writes)
+        if has_data_writes { failed } else { None }
     }
 }
 
@@ -109,7 +109,8 @@ impl Watched {
             return !self.is_down || self.writes.are_recent;
         }
         let is_counted = attribute(&self.writes.dir, "queue/iostats").as_deref() != Some("0");
-        let has_writes = self.writes.look().filter(|_| is_counted);
+        let counted_writes = self.writes.look();
+        let has_writes = if is_counted { counted_writes } else { None };
         let (is_failed_in_map, failures) = state_in_map(&self.writes.dir, map_status).unwrap_or((false, self.failures));
         let state = attribute(&self.writes.dir, "device/state").unwrap_or_default();
         let is_down = is_failed_in_map || !WORKING_STATES.contains(&state.as_str());
@@ -181,7 +182,10 @@ fn number(dir: &Path) -> Option<u64> {
 
 /// Only this shows a path that the map has given up for a single error, since its device goes on running.
 fn map_status(disk: &Path) -> Option<String> {
-    let map = number(disk).filter(|_| disk.join("dm").exists())?;
+    if !disk.join("dm").exists() {
+        return None;
+    }
+    let map = number(disk)?;
     dm::status(File::open("/dev/mapper/control").ok()?.as_fd(), map).ok()
 }
 

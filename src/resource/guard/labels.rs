@@ -48,7 +48,9 @@ impl Labels {
         }
         for device in devices {
             let reads = all.entry(device.id).or_default();
-            if let Some(until) = reads.until.filter(|_| is_fresh || reads.last.is_none()) {
+            if (is_fresh || reads.last.is_none())
+                && let Some(until) = reads.until
+            {
                 let goes_on =
                     |all: &mut HashMap<_, Reads>| all.get(&device.id).is_some_and(|it| it.until == Some(until));
                 let time = until.saturating_duration_since(Instant::now());

@@ -71,7 +71,9 @@ pub fn answer(command: &ServiceCommand, snapshot: &Snapshot<'_>, out: &mut dyn W
     if !all_know(snapshot) {
         return unconfirmed(snapshot, out);
     }
-    if let Some((row, node)) = row.as_ref().zip(request.node).filter(|_| request.is_repair()) {
+    if request.is_repair()
+        && let Some((row, node)) = row.as_ref().zip(request.node)
+    {
         return of_repair(of_service(request, row), row, node, out);
     }
     let progress = match row {

@@ -122,7 +122,9 @@ pub fn refusal(
 /// Writes the consequences of a command that would be accepted.
 pub fn consequences(command: &ServiceCommand, snapshot: &Snapshot<'_>, f: &mut Formatter<'_>) -> fmt::Result {
     let Ok(request) = check(command, snapshot) else { return Ok(()) };
-    if let Some(node) = request.node.filter(|_| request.is_repair()) {
+    if request.is_repair()
+        && let Some(node) = request.node
+    {
         let (name, node) = (WithNames(snapshot, request.service), snapshot.name(node));
         return write!(
             f,

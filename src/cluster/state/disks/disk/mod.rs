@@ -360,7 +360,7 @@ impl DataDisk {
         let fencing = cx.settings.fencing;
         let queue_ms = if fencing.trust_abort && self.uses_abort() { 0 } else { fencing.queued_writes_ms };
         // Without an abort, a frozen NVMe host can complete its writes until the target gives it up.
-        let unaborted = self.slow_abort().filter(|_| !self.uses_abort());
+        let unaborted = if self.uses_abort() { None } else { self.slow_abort() };
         queue_ms.saturating_add(unaborted.map_or(0, |slow| slow.silent_host_ms))
     }
 
