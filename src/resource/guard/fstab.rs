@@ -14,7 +14,7 @@ use crate::resource::{device, unit};
 pub fn line_for(text: &str, service: &Guarded, devices: &[PathBuf]) -> Option<FstabLine> {
     let numbered = (1..).zip(text.lines()).filter_map(|(number, row)| Some((number, fstab::lines(row).next()?)));
     let found = numbered.filter(|(_, line)| is_for(line, service, devices)).filter_map(|(number, line)| {
-        let fails_boot = line.is_automatic() && !line.has_option("nofail");
+        let fails_boot = line.is_automatic() && !line.has_option("nofail") && !line.has_option("x-systemd.automount");
         (fails_boot || !makes_unit(&line, service)).then_some(FstabLine { number, fails_boot })
     });
     found.min_by_key(|line| !line.fails_boot)
@@ -50,6 +50,7 @@ mod tests {
             ("\r\n/dev/mapper/vg-www\t/mnt ext4 noauto_da_alloc\r\n", Some((2, true))),
             ("/dev/vg/www /mnt ext4 nofail", Some((1, false))),
             ("/dev/vg/www /mnt ext4 noauto\n/dev/vg/www /var/www ext4", Some((2, true))),
+            ("/dev/vg/www /mnt ext4 x-systemd.automount", Some((1, false))),
             ("/dev/vg/db /srv/db ext4 noauto", None),
             ("#/dev/vg/www /var/www ext4 defaults", None),
             ("/dev/vg2/root / ext4 defaults", None),
