@@ -289,7 +289,8 @@ fn describe(progress: Progress, row: &Row<'_>, target: Option<NodeId>, out: &mut
     if !row.holders().is_empty() {
         write!(out, " on {}", some_nodes(snapshot, row.holders()))?;
         if let Some(missed) = target.filter(|node| progress == Failed && !row.holders().contains(*node)) {
-            write!(out, " instead of {}", snapshot.name(missed))?;
+            let link = if row.condition() == Condition::Running { " instead of" } else { ", and has not moved to" };
+            write!(out, "{link} {}", snapshot.name(missed))?;
         }
     }
     writeln!(out, "{}.", if row.has(Flags::FROZEN) { ", frozen" } else { "" })?;
