@@ -15,6 +15,10 @@ use super::{device, mount_point};
 use crate::drv::mount::{self, MountTable};
 use crate::drv::sys;
 
+/// So many descriptors are searched even in a process that could not open a device. It may have dropped root's rights,
+/// or have got the device from its parent.
+const FIRST_FILES: usize = 64;
+
 /// A process, with its directory in /proc.
 struct Process(Pid, PathBuf);
 
@@ -28,6 +32,17 @@ impl Process {
 
     fn name(&self) -> String {
         name(self.0)
+    }
+
+    /// Its open files, if it has any. Once its first thread has ended, only another one shows them.
+    fn with_files(self) -> Option<(Process, impl Iterator<Item = fs::DirEntry>)> {
+        let with_files = |directory: PathBuf| {
+            let mut files = fs::read_dir(directory.join("fd")).ok()?.flatten().peekable();
+            files.peek()?;
+            Some((Process(self.0, directory), files))
+        };
+        let threads = || fs::read_dir(self.1.join("task")).into_iter().flatten().flatten().skip(1);
+        with_files(self.1.clone()).or_else(|| threads().find_map(|thread| with_files(thread.path())))
     }
 
     /// `kind` is a file of /proc/PID/ns.
@@ -87,7 +102,9 @@ impl Process {
         // Rule S9: a user can swap the descriptor between these questions, but not a copy of it.
         match self.copy(file) {
             Ok(copy) => written(Path::new(&mount_point::path_of(&copy))),
-            Err(Errno::BADF | Errno::SRCH) => None,
+            Err(Errno::BADF) => None,
+            // The kernel also gives this for a process that is still ending, and waits for its writes.
+            Err(Errno::SRCH) => written(&file.path()),
             Err(_) => Some(number),
         }
     }
@@ -161,28 +178,31 @@ pub fn in_other_namespace(number: &str) -> Option<String> {
     Process::all().find(holds).map(|process| process.name())
 }
 
-/// The processes that have one of these block devices open for writing, each with that device. The agent has, for its
-/// SCSI commands, and does not count.
-pub fn writers_of(devices: &[PathBuf]) -> impl Iterator<Item = (Pid, PathBuf)> {
+/// A process that has a block device open for writing.
+pub struct Writer {
+    pub pid: Pid,
+    /// Its directory in /proc, or that of a thread.
+    pub directory: PathBuf,
+    pub device: PathBuf,
+}
+
+/// The writers of these block devices. The agent is one, for its SCSI commands, and does not count.
+pub fn writers_of(devices: &[PathBuf]) -> impl Iterator<Item = Writer> {
     let nodes: Vec<_> = devices.iter().filter_map(|path| fs::metadata(path).ok()).collect();
     let named = move |number: String| devices.iter().find(|path| device::number(path).as_ref() == Some(&number));
     let agent = getppid();
     Process::all().filter(move |process| Some(process.0) != agent).filter_map(move |process| {
-        let mut files = fs::read_dir(process.1.join("fd")).into_iter().flatten().flatten().peekable();
-        // Many processes are threads of the kernel, which have no files.
-        files.peek()?;
+        let (process, files) = process.with_files()?;
         // Rule S9: a user's millions of descriptors must not delay a failover.
-        if !process.may_open(&nodes) {
-            return None;
-        }
-        let path = files.find_map(|file| named(process.written_by(&file)?))?;
-        Some((process.0, path.clone()))
+        let mut files = (0..).zip(files).take_while(|(count, _)| *count != FIRST_FILES || process.may_open(&nodes));
+        let device = files.find_map(|(_, file)| named(process.written_by(&file)?))?.clone();
+        Some(Writer { pid: process.0, directory: process.1.clone(), device })
     })
 }
 
 /// The name of the first of `writers_of`, and its device.
 pub fn writer_of(devices: &[PathBuf]) -> Option<(String, PathBuf)> {
-    writers_of(devices).next().map(|(pid, path)| (name(pid), path))
+    writers_of(devices).next().map(|writer| (name(writer.pid), writer.device))
 }
 
 /// Describes what keeps a file system in use although its users were killed.

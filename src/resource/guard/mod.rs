@@ -11,6 +11,7 @@ mod fstab;
 pub mod keeper;
 mod labels;
 mod operation;
+mod released;
 pub mod requests;
 mod service;
 mod table;

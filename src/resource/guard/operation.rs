@@ -31,7 +31,7 @@ fn result_of(verdict: Verdict, cx: &Context<'_>) -> Result<(), Fault> {
     let (fault, why) = match verdict {
         Verdict::Done => return Ok(()),
         Verdict::Held(why) => (Fault::Busy, why),
-        Verdict::Written(why) => (Fault::Written, why),
+        Verdict::Written(why) | Verdict::Killed(why) => (Fault::Written, why),
         Verdict::Overlaps(why) => (Fault::Misconfigured, why),
         Verdict::Failed(errno, why) => (Fault::Errno(errno), why),
     };
@@ -86,6 +86,9 @@ pub fn restore(cx: &Context<'_>) -> Result<(), Fault> {
     let spares_writers = cx.task.guarding == Guarding::RestoreAfterRepair;
     loop {
         let verdict = ask(|service| Request::Restore { service, spares_writers }, cx);
+        if let Verdict::Killed(line) = &verdict {
+            cx.note(format_args!("{line}"));
+        }
         if verdict == Verdict::Done || !cx.may_retry() {
             return result_of(verdict, cx);
         }

@@ -45,6 +45,8 @@ pub enum Verdict {
     Held(String),
     /// A program has a device open for writing.
     Written(String),
+    /// Such a program was killed, and may not have ended yet.
+    Killed(String),
     /// Another service has the same sectors.
     Overlaps(String),
     /// A system call has failed with this errno.

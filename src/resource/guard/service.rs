@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use super::devices::{Disks, Finder, Found, Search};
+use super::released::Released;
 use super::requests::{Request, Verdict};
 use super::table::{self, Device, INHERITED, Table};
 use super::wishes::{Guarded, Source, Wishes};
@@ -45,8 +46,6 @@ pub struct Service {
     /// Locked during all work for the service, which may hang.
     turn: Mutex<()>,
     findings: Mutex<Findings>,
-    /// The devices that this node has been free to write since the last restore, with the digests of their sources.
-    released: Mutex<Vec<(u32, Device)>>,
 }
 
 #[derive(Default)]
@@ -85,12 +84,6 @@ impl Service {
 
     pub fn lacks_a_device(&self) -> bool {
         self.has(|finding| finding.lacks_a_device)
-    }
-
-    fn note_released(&self, source: u32, device: &Device) {
-        let mut released = self.released.lock().unwrap();
-        released.retain(|(_, known)| known.id != device.id && !device::is_gone(known.id));
-        released.push((source, device.clone()));
     }
 
     /// Nothing counts as well before it was seen.
@@ -165,6 +158,10 @@ impl Service {
 impl Work<'_> {
     fn is_released(&self) -> bool {
         self.wishes.released.contains(&self.guarded.id)
+    }
+
+    fn released(&self) -> Released<'static> {
+        Released::of(self.guarded.id, &self.guards.table.directory)
     }
 
     fn find(&self, source: &Source, search: Search) -> Found {
@@ -263,7 +260,7 @@ impl Work<'_> {
         self.note_released(&found);
         for entry in &entries {
             if let Some(source) = entry.source() {
-                self.service.note_released(source, &entry.device);
+                self.released().note(source, &entry.device);
             }
         }
         gravest(entries.iter().map(|entry| match entry.lift() {
@@ -277,7 +274,7 @@ impl Work<'_> {
 
     fn note_released(&self, found: &[Found]) {
         for ((_, source), found) in self.guarded.sources.iter().zip(found) {
-            found.devices.iter().for_each(|device| self.service.note_released(digest(source), device));
+            found.devices.iter().for_each(|device| self.released().note(digest(source), device));
         }
     }
 
@@ -287,10 +284,9 @@ impl Work<'_> {
         if matches!(source, Source::Group(_)) && !found.is_incomplete {
             return found;
         }
-        let released = self.service.released.lock().unwrap().clone();
-        for (_, device) in released.into_iter().filter(|(of, _)| *of == digest(source)) {
+        for (_, device) in self.released().devices().into_iter().filter(|(of, _)| *of == digest(source)) {
             let is_found = found.devices.iter().any(|known| known.id == device.id);
-            if !is_found && !device::is_gone(device.id) && !self.disks.withdraw(&device.path) {
+            if !is_found && !self.disks.withdraw(&device.path) {
                 found.devices.push(device);
             }
         }
@@ -307,12 +303,17 @@ impl Work<'_> {
                 return verdict;
             }
         }
+        // A mount that was only found has had no release.
+        for ((_, source), found) in self.guarded.sources.iter().zip(&found) {
+            let writable = found.devices.iter().filter(|device| !device::is_read_only(&device.path));
+            writable.for_each(|device| self.released().note(digest(source), device));
+        }
         let mut verdict = self.raise_all(&found);
         if verdict == Verdict::Done {
-            verdict = drain_after_writers(&devices);
+            verdict = drain_after_writers(self.released().devices());
         }
         if verdict == Verdict::Done {
-            self.service.released.lock().unwrap().clear();
+            self.released().clear();
             self.service.findings.lock().unwrap().refusal = None;
         }
         self.look_at_system(&devices);
@@ -370,9 +371,9 @@ fn gravest(verdicts: impl IntoIterator<Item = Verdict>) -> Verdict {
 }
 
 /// Rule X4: writes back all that was written to these devices up to their flags.
-fn drain_after_writers(devices: &[Device]) -> Verdict {
-    let mut paths = paths_of(devices);
+fn drain_after_writers(released: Vec<(u32, Device)>) -> Verdict {
+    let mut paths: Vec<PathBuf> = released.into_iter().map(|(_, device)| device.path).collect();
     paths.retain(|path| device::is_read_only(path));
     // Also without a writer: one may have ended since the guard wrote the cache back.
-    writers::await_last_writes(&paths).unwrap_or_else(|| gravest(paths.iter().map(|path| table::drain_again(path))))
+    writers::end_last_writes(&paths).unwrap_or_else(|| gravest(paths.iter().map(|path| table::drain_again(path))))
 }

@@ -32,6 +32,18 @@ impl Device {
     pub fn at(path: PathBuf) -> Option<Device> {
         Some(Device { id: device::id_of(&path)?, path })
     }
+
+    /// Names it in the name of a record.
+    pub fn tag(&self) -> String {
+        format!("{}-{}", self.id.number, self.id.inode)
+    }
+
+    /// `None` if the kernel has removed the device with this tag.
+    pub fn with_tag(tag: &str) -> Option<Device> {
+        let (number, inode) = tag.split_once('-')?;
+        let id = DeviceId { number: number.parse().ok()?, inode: inode.parse().ok()? };
+        Some(Device { id, path: device::path_of(id)? })
+    }
 }
 
 /// A device that is or was guarded.
@@ -57,28 +69,24 @@ struct State {
 pub const INHERITED: u32 = 0;
 
 pub struct Table {
-    directory: PathBuf,
+    pub directory: PathBuf,
     entries: Mutex<Vec<Arc<Entry>>>,
 }
 
-fn record_of(id: DeviceId, directory: &Path) -> PathBuf {
-    directory.join(format!("flag-{}-{}", id.number, id.inode))
+fn record_of(device: &Device, directory: &Path) -> PathBuf {
+    directory.join(format!("flag-{}", device.tag()))
 }
 
 /// True if a keeper with this directory has set the read-only flag of the device.
 pub fn is_flag_ours(path: &Path, directory: &Path) -> bool {
-    device::id_of(path).is_some_and(|id| record_of(id, directory).exists())
+    Device::at(path.into()).is_some_and(|device| record_of(&device, directory).exists())
 }
 
 impl Table {
     /// Takes over the flags that are recorded in this directory.
     pub fn load(directory: &Path) -> Table {
         let table = Table { directory: directory.into(), entries: Mutex::default() };
-        let recorded = |record: PathBuf| {
-            let (number, inode) = record.file_name()?.to_str()?.strip_prefix("flag-")?.split_once('-')?;
-            let id = DeviceId { number: number.parse().ok()?, inode: inode.parse().ok()? };
-            Some(Device { id, path: device::path_of(id)? })
-        };
+        let recorded = |record: PathBuf| Device::with_tag(record.file_name()?.to_str()?.strip_prefix("flag-")?);
         for device in entries(directory).filter_map(recorded) {
             *table.entry(&device).source.lock().unwrap() = Some(INHERITED);
         }
@@ -98,7 +106,7 @@ impl Table {
         if let Some(known) = entries.iter().find(|entry| entry.device.id == device.id) {
             return Arc::clone(known);
         }
-        let record = record_of(device.id, &self.directory);
+        let record = record_of(device, &self.directory);
         let (source, has_claim, state) = Default::default();
         Arc::clone(entries.push_mut(Arc::new(Entry { device: device.clone(), record, source, has_claim, state })))
     }

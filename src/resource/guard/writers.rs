@@ -3,11 +3,14 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use super::requests::Verdict;
 use super::table::soon;
 use crate::drv::disk::claim;
 use crate::drv::disk::wwid::entries;
-use crate::resource::users;
+use crate::resource::device;
+use crate::resource::users::{self, Writer};
 
 /// Names one that could write to one of these devices if it had no flag.
 pub fn any_of(paths: &[PathBuf]) -> Option<Verdict> {
@@ -19,23 +22,41 @@ pub fn any_of(paths: &[PathBuf]) -> Option<Verdict> {
     Some(written(&upper.to_string_lossy(), &path))
 }
 
-/// Rule X4: the kernel tests the flag only when a write begins, and a long one goes on filling the cache. So this waits
-/// a moment for the writes that began before these devices got their flags, and names a writer that may still be in one.
-pub fn await_last_writes(paths: &[PathBuf]) -> Option<Verdict> {
+/// Rule X4: the kernel tests the flag only when a write begins. So this ends the writes that began before these devices
+/// got their flags: a program that cannot be seen to have none left is killed. Names a writer that has not ended yet.
+pub fn end_last_writes(paths: &[PathBuf]) -> Option<Verdict> {
     paths.first()?;
-    for (pid, path) in users::writers_of(paths) {
-        let mut threads: Vec<Thread> = entries(format!("/proc/{pid}/task").as_ref()).map(Thread::at).collect();
-        let have_left = soon(|| {
-            threads.retain(|thread| !thread.has_left_its_write());
-            threads.is_empty()
-        });
-        if !have_left {
-            return Some(written(&users::name(pid), &path));
-        }
+    let mut doubtful = users::writers_of(paths).filter(|writer| !comes_to_rest(writer)).peekable();
+    if let Some(first) = doubtful.peek() {
+        let name = users::name(first.pid);
+        let verdict = Verdict::Killed(format!("killed {name}, which was still writing to {}", first.device.display()));
+        // It keeps its descriptors until the kernel has waited for its writes. The stop asks again.
+        doubtful.filter(|writer| writer.pid != Pid::INIT).for_each(|writer| _ = kill_process(writer.pid, Signal::KILL));
+        return Some(verdict);
     }
     let mut loop_devices = claim::writing_loop_devices(paths).into_iter();
     let (upper, path) = loop_devices.find(|(upper, _)| !soon(|| !claim::has_writes_in_flight(upper)))?;
     Some(written(&upper.to_string_lossy(), &path))
+}
+
+/// True if a program is soon seen to have no write under way.
+fn comes_to_rest(writer: &Writer) -> bool {
+    let mut threads: Vec<Thread> = entries(format!("/proc/{}/task", writer.pid).as_ref()).map(Thread::at).collect();
+    soon(|| {
+        threads.retain(|thread| !thread.has_left_its_write());
+        threads.is_empty() && !can_write_asleep(&writer.directory)
+    })
+}
+
+/// True for a process with a ring for asynchronous I/O, or with a shared mapping of a device.
+fn can_write_asleep(process: &Path) -> bool {
+    let maps = String::from_utf8_lossy_owned(fs::read(process.join("maps")).unwrap_or_default());
+    maps.lines().any(|line| {
+        let mut columns = line.split_ascii_whitespace();
+        let (rights, name) = (columns.nth(1).unwrap_or_default(), columns.nth(3).unwrap_or_default());
+        let is_mapped_device = rights == "rw-s" && name.starts_with("/dev/") && device::number(name.as_ref()).is_some();
+        is_mapped_device || name == "/[aio]" || name == "anon_inode:[io_uring]"
+    })
 }
 
 fn written(writer: &str, path: &Path) -> Verdict {

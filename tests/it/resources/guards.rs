@@ -377,11 +377,7 @@ fn x3_a_device_that_a_program_has_claimed_is_a_finding() {
 fn x4_a_stop_ends_the_writes_of_a_program_on_the_owner() {
     isolated(|| {
         let disk = Guarded::ext4();
-        let mut node = Node::start(&[service(&[mount("/run/disk", "/run/www")])]);
-        node.agent.wait_line("Service web is running");
-        node.run("service freeze web --yes");
-        // Some kernels let nobody open a mounted device for writing.
-        sh("umount /run/www");
+        let node = owner_without_its_mount();
         let mut program = File::options().write(true).open(&disk.0.path).unwrap();
         // The keeper's read of the label would write the first blocks back.
         let at = 1 << 20;
@@ -690,19 +686,80 @@ fn x3_a_name_that_moves_takes_no_guard_along() {
 fn x4_a_stop_waits_for_a_write_that_has_begun() {
     isolated(|| {
         let disk = Guarded::ext4();
-        let mut node = Node::start(&[service(&[mount("/run/disk", "/run/www")])]);
-        node.agent.wait_line("Service web is running");
-        node.run("service freeze web --yes");
-        sh("umount /run/www");
-        let writes =
-            "open(F, '+<', shift); $b = 'A' x 290e6; mkdir '/run/begun' while sysseek(F, 0, 0) and syswrite(F, $b)";
-        let mut program = Background(Command::new("perl").args(["-e", writes, "/run/disk"]).spawn().unwrap());
-        wait_until("it writes", || exists("/run/begun"));
+        let node = owner_without_its_mount();
+        let mut program = writer("$b = 'A' x 290e6; mkdir '/run/begun' while sysseek(F, 0, 0) and syswrite(F, $b)");
         node.run("system down");
         let at_stop = disk.sectors_written();
         program.0.wait().unwrap();
         sh("blockdev --flushbufs /run/disk");
         assert_eq!(disk.sectors_written(), at_stop);
+    });
+}
+
+/// The service has run and is frozen, and its file system is unmounted: some kernels let nobody write to a mounted one.
+fn owner_without_its_mount() -> Node {
+    let mut node = Node::start(&[service(&[mount("/run/disk", "/run/www")])]);
+    node.agent.wait_line("Service web is running");
+    node.run("service freeze web --yes");
+    sh("umount /run/www");
+    node
+}
+
+/// A program that opens /run/disk for writing as `F`, and runs this Perl, which has to create /run/begun.
+fn writer(perl: &str) -> Background {
+    let program = format!("open(F, '+<', '/run/disk') or die; {perl}");
+    let writer = Background(Command::new("perl").args(["-e", &program]).spawn().unwrap());
+    wait_until("the program has begun", || exists("/run/begun"));
+    writer
+}
+
+#[test]
+fn x4_a_stop_kills_only_a_program_that_may_still_write() {
+    isolated(|| {
+        let _disk = Guarded::ext4();
+        let (aio_context, shared_mapping) =
+            (r#"$id = "\0" x 8; syscall(206, 8, $id)"#, "syscall(9, 0, 4096, 3, 1, fileno(F), 0)");
+        let node = owner_without_its_mount();
+        let mut writers = [("", "sleep"), (aio_context, "sleep"), (shared_mapping, "sleep"), ("", "1 while 1")].map(
+            |(first, last)| {
+                sh("rm -rf /run/begun");
+                writer(&format!("{first}; mkdir '/run/begun'; {last}"))
+            },
+        );
+        node.run("system down");
+        let [idle, others @ ..] = &mut writers;
+        others.iter_mut().for_each(|other| wait_until("it is killed", || other.0.try_wait().unwrap().is_some()));
+        assert_eq!(idle.0.try_wait().unwrap(), None);
+        node.wait_says("events", "(perl), which was still writing to");
+    });
+}
+
+#[test]
+fn x4_a_new_keeper_guards_a_used_device_whose_name_has_vanished() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        let node = owner_without_its_mount();
+        sh(&format!("rm /run/disk; kill -KILL {}", node.keeper()));
+        node.run("system down");
+        assert!(disk.has_flag());
+    });
+}
+
+#[test]
+fn x5_a_writer_is_found_without_its_rights_and_without_its_first_thread() {
+    isolated(|| {
+        let disk = Guarded::ext4();
+        let node = Node::standby();
+        let first_thread_ends =
+            "use threads; async { sleep 1 until `ps -o s= $$` =~ /Z/; mkdir '/run/begun'; sleep }; syscall(60, 0)";
+        let drops_rights = "use POSIX; chmod 0777, '/run'; setgid(65534); $) = '65534 65534'; setuid(65534); mkdir '/run/begun'; sleep";
+        for perl in [first_thread_ends, drops_rights] {
+            sh("rm -rf /run/begun");
+            let program = writer(perl);
+            node.fails("service repair web");
+            node.wait_says("events", &format!("{} (perl) has", program.0.id()));
+            assert!(disk.is_guarded());
+        }
     });
 }
 
