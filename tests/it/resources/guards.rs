@@ -363,6 +363,30 @@ fn x3_a_missing_guard_is_critical() {
 }
 
 #[test]
+fn x3_without_a_keeper_only_the_owned_devices_count_as_safe() {
+    isolated(|| {
+        let _disks = (Guarded::ext4(), Guarded::new("other", "mkfs.ext4 -q"));
+        let other = Service { name: text("db"), ..service(&[obstacle(), mount("/run/other", "/run/db")]) };
+        let mut node = Node::start(&[service(&[mount("/run/disk", "/run/www")]), other]);
+        node.agent.wait_line("Service web is running");
+        // No further keeper can make its directory.
+        sh(&format!("mv {0} /run/records; touch {0}; kill -KILL {1}", node.directory_of_keeper(), node.keeper()));
+        let says = |part| unwrapped(&node.lab.quorate(1, &["status", "-v"]).1).contains(part);
+        wait_until("the alert", || says("could write to a device of service db"));
+        assert!(!says("could write to a device of service web"));
+    });
+}
+
+#[test]
+fn x3_the_device_of_a_mount_unit_is_awaited_until_systemd_names_it() {
+    isolated(|| {
+        let mut node = Node::start(&[service(&[obstacle(), resource(Kind::Unit(text("run-www.mount")))])]);
+        node.agent.wait_line("gate");
+        assert!(exists(&format!("{}/awaited", node.directory_of_keeper())));
+    });
+}
+
+#[test]
 fn x3_a_device_that_a_program_has_claimed_is_a_finding() {
     isolated(|| {
         let disk = Guarded::ext4();
