@@ -6,6 +6,7 @@
 pub(crate) mod fstab;
 pub(crate) mod gfs2;
 pub(crate) mod helper;
+pub(crate) mod journals;
 pub(super) mod ocfs2;
 
 use std::ffi::{CString, OsStr, OsString};

@@ -63,6 +63,7 @@ pub(super) fn hidden(facts: &Facts<'_>) -> Subjects {
     if !facts.status.quorate || facts.status.stage == Stage::Committed {
         hidden.insert(Trouble::LocksStalled.after(0));
         hidden.insert(Trouble::Lockspace.after(0));
+        hidden.insert(Trouble::Recovery.after(0));
     }
     let mut hide = |index| hidden.insert(Trouble::ServiceDown.after(0).of_service(index));
     match &facts.services {
@@ -134,6 +135,8 @@ fn storage(facts: &Facts<'_>, emit: Emit<'_>) {
     }
     if host.lockspace_waits {
         emit(Trouble::Lockspace.after(START_MS).outage());
+    } else if host.awaits_recovery {
+        emit(Trouble::Recovery.after(START_MS).outage());
     }
 }
 
@@ -322,6 +325,7 @@ fn agent(facts: &Facts<'_>, emit: Emit<'_>) {
         (facts.status.alarms.unfinished_steps > 0, Trouble::Bug.after(BRIEF_MS)),
         (facts.status.staged().is_some(), Trouble::ChangePending.after(change_ms)),
         (host.has_mount_without_panic, Trouble::NoPanic.after(BRIEF_MS)),
+        (host.has_unknown_journal, Trouble::UnknownJournal.after(BRIEF_MS)),
         (host.in_kernel_domain, Trouble::Selinux.after(BRIEF_MS)),
         (host.root_disk_is_in_trouble, Trouble::RootDisk.after(RETRIED_MS)),
         (host.multipathd_is_unsafe, Trouble::Multipathd.after(BRIEF_MS)),

@@ -31,6 +31,10 @@ pub struct HostState {
     pub missing_mounts: u64,
     /// A lockspace grants no locks.
     pub lockspace_waits: bool,
+    /// A GFS2 grants no locks until a journal is recovered.
+    pub awaits_recovery: bool,
+    /// Another node uses a journal of a GFS2 that this node's mount does not know.
+    pub has_unknown_journal: bool,
     /// A mounted file system has grown beyond the data disks.
     pub has_unfenced_mount: bool,
     /// A GFS2 is mounted without `errors=panic`.

@@ -60,6 +60,7 @@ troubles! {
     ViewNotActive, "view-not-active", Critical, "a membership change is not complete";
     Mount, "mount", Critical, "a file system is not mounted";
     Lockspace, "lockspace", Critical, "a lockspace grants no locks";
+    Recovery, "recovery", Critical, "a GFS2 waits for the recovery of a failed node's journal";
     LockNetwork, "lock-network", Critical, "the network for file system locks is down";
     LocksStalled, "locks-stalled", Critical, "requests for POSIX locks are not answered";
     ServiceDown, "service-down", Critical, "a service is not running";
@@ -93,6 +94,7 @@ troubles! {
     FileSystemErrors, "file-system-errors", Degraded, "a file system is marked as having errors";
     FstabFailsBoot, "fstab-fails-boot", Degraded, "a line of /etc/fstab would fail the next boot";
     NoPanic, "no-panic", Degraded, "a GFS2 file system is mounted without errors=panic";
+    UnknownJournal, "unknown-journal", Degraded, "a GFS2 would hang if another node failed";
     Frozen, "frozen", Degraded, "a service is frozen";
     ForeignKey, "foreign-key", Degraded, "a data disk has another cluster's reservation key";
     Mismatch, "mismatch", Degraded, "a node's messages are rejected";

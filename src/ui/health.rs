@@ -33,6 +33,8 @@ pub fn facts<'a>(snapshot: &Snapshot<'a>) -> Facts<'a> {
         lacks_boot_marker: agent.lacks_boot_marker,
         missing_mounts: snapshot.missing_mounts().fold(0, |bits, (subject, _)| bits | 1 << subject),
         lockspace_waits: agent.lockspaces.iter().any(|lockspace| lockspace.waits.is_some()),
+        awaits_recovery: snapshot.gfs2_with(|recovery| recovery.is_awaited).is_some(),
+        has_unknown_journal: snapshot.gfs2_with(|recovery| recovery.has_unknown_journal).is_some(),
         has_unfenced_mount: agent.lockspaces.iter().any(|lockspace| lockspace.unfenced.is_some()),
         has_mount_without_panic: agent.without_panic.is_some(),
         locks_are_stalled: is_stalled(snapshot),

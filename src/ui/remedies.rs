@@ -85,6 +85,18 @@ pub const fn remedy(trouble: Trouble) -> Remedy {
              between the nodes. If one node blocks that change, `quorate node fence` ends the wait.",
             "gfs2.md",
         ),
+        Trouble::Recovery => (
+            "A recovery takes seconds. If this lasts, `dmesg` on the nodes says why.",
+            "GFS2 grants no locks until a node has replayed the journal of the failed one. That never ends if the \
+             journal was added after all remaining nodes had mounted. Then reboot all nodes.",
+            "alerts.md",
+        ),
+        Trouble::UnknownJournal => (
+            "Unmount the file system on this node and mount it again, or reboot.",
+            "A node knows only the journals that existed when it mounted the GFS2. Another node uses one that was \
+             added later. If that node fails, the file system can hang until all nodes reboot.",
+            "gfs2.md",
+        ),
         Trouble::LockNetwork => (
             "Repair the first network, or run `quorate node fence NODE`",
             "GFS2 and OCFS2 send lock traffic over the first network only. Heartbeats still arrive on the second \

@@ -56,6 +56,8 @@ pub struct AgentInfo<'a> {
     pub mounts: &'a [MountInfo],
     /// The shared file systems of /etc/fstab.
     pub fstab: &'a [FstabMount],
+    /// Every mount of a GFS2 that uses the DLM.
+    pub gfs2_mounts: &'a [Gfs2Mount],
     /// The directory of a GFS2 that uses the DLM, and is mounted without `errors=panic`.
     pub without_panic: Option<&'a str>,
     /// The core has opened the gate, but the agent cannot record that for its successor in this boot.
@@ -307,10 +309,28 @@ pub struct FstabMount {
     pub is_automatic: bool,
     /// The mount table has it.
     pub is_mounted: bool,
-    /// The id of its lockspace, if it is a mounted GFS2.
-    pub lockspace: Option<u32>,
     /// The state that follows from these facts, and from the earlier ones.
     pub info: MountInfo,
+}
+
+/// A GFS2 that uses the DLM, whoever has mounted it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Gfs2Mount {
+    /// Its mount point, or the beginning of a longer one.
+    pub directory: heapless::String<PATH_BYTES_MAX>,
+    /// The id of its lockspace.
+    pub lockspace: u32,
+    /// What it does about failed nodes.
+    pub recovery: Recovery,
+}
+
+/// The recovery of journals in a mounted GFS2.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Recovery {
+    /// Another node has used a journal that was added after this node's mount.
+    pub has_unknown_journal: bool,
+    /// It grants no locks until a journal is recovered.
+    pub is_awaited: bool,
 }
 
 /// The state of a mount, with its age.
@@ -542,8 +562,19 @@ impl<'a> Snapshot<'a> {
 
     /// The lockspace of a mount, if this node has it and knows which it is.
     pub fn lockspace_of(&self, mount: &Mount) -> Option<&'a LockspaceInfo> {
-        let id = self.agent.fstab.iter().find(|listed| listed.mount.directory == mount.directory)?.lockspace?;
+        let id = self.gfs2_on(mount)?.lockspace;
         self.agent.lockspaces.iter().find(|lockspace| lockspace.id == id)
+    }
+
+    /// The GFS2 that is mounted on the directory of this mount.
+    pub fn gfs2_on(&self, mount: &Mount) -> Option<&'a Gfs2Mount> {
+        let directory = mount.directory.trim_end_matches('/');
+        self.agent.gfs2_mounts.iter().rfind(|gfs2| gfs2.directory == directory)
+    }
+
+    /// The mount point of the first GFS2 whose recovery is in this state.
+    pub fn gfs2_with(&self, is_in_state: fn(Recovery) -> bool) -> Option<&'a str> {
+        self.agent.gfs2_mounts.iter().find(|gfs2| is_in_state(gfs2.recovery)).map(|gfs2| gfs2.directory.as_str())
     }
 
     /// The file systems that should be mounted and are not, each with its index as a subject of the health.

@@ -78,6 +78,7 @@ impl Source<'_> {
             heuristics: self.heuristics,
             mounts: machine.workload.mounts(),
             fstab: machine.workload.watcher().listed(),
+            gfs2_mounts: machine.workload.watcher().gfs2_mounts(),
             without_panic: machine.workload.watcher().without_panic(),
             lacks_boot_marker: machine.unmarked.is_some(),
             lockspaces: &lockspace_info::gather(node, machine.lockspaces.as_ref()),

@@ -3,6 +3,7 @@
 
 pub(crate) mod gate;
 pub(crate) mod mounts;
+mod recovery;
 pub(crate) mod watcher;
 
 use std::io::{self, PipeReader, Read};

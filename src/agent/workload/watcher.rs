@@ -5,15 +5,19 @@
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
+use super::recovery::Watched;
 use crate::agent::worker::Worker;
 use crate::base::limits::{LOCKSPACES_MAX, PATH_BYTES_MAX};
 use crate::config::Mount;
 use crate::config::mount::uses_dlm;
+use crate::drv::disk::scan;
+use crate::drv::dlm;
 use crate::drv::mount::fstab::{self, Line};
-use crate::drv::mount::{MountTable, gfs2};
-use crate::ui::snapshot::{FstabMount, MountInfo, MountState, MountWait};
+use crate::drv::mount::{MountLine, MountTable, gfs2, journals};
+use crate::drv::os::clock;
+use crate::ui::snapshot::{FstabMount, Gfs2Mount, MountInfo, MountState, MountWait, Recovery};
 
 /// For this long after the gate has opened, a mount that has not come yet counts as under way.
 const UNDER_WAY_MS: u64 = 120_000;
@@ -32,24 +36,34 @@ pub struct Watcher {
 struct Survey {
     /// The room for all is reserved.
     listed: Vec<FstabMount>,
+    gfs2_mounts: Vec<Gfs2Mount>,
     without_panic: Option<heapless::String<PATH_BYTES_MAX>>,
 }
 
 impl Watcher {
     /// Starts the thread. `list`: the file that `fstab::SHARED` describes, which need not exist.
     pub fn start(list: PathBuf) -> io::Result<Watcher> {
-        let mut reader = Reader { list, changes: MountTable::open()?, version: None };
+        let mut reader = Reader { list, changes: MountTable::open()?, version: None, gfs2s: Vec::new() };
         let thread = Worker::start_ordinary("mounts", move |mut survey: Survey| {
             let is_new = reader.refresh(&mut survey);
             (survey, is_new)
         })?;
-        let empty = || Survey { listed: Vec::with_capacity(LOCKSPACES_MAX), without_panic: None };
+        let empty = || Survey {
+            listed: Vec::with_capacity(LOCKSPACES_MAX),
+            gfs2_mounts: Vec::with_capacity(LOCKSPACES_MAX),
+            without_panic: None,
+        };
         Ok(Watcher { thread, last: empty(), spare: Some(empty()) })
     }
 
     /// The shared file systems of /etc/fstab.
     pub fn listed(&self) -> &[FstabMount] {
         &self.last.listed
+    }
+
+    /// Every mount of a GFS2 that uses the DLM.
+    pub fn gfs2_mounts(&self) -> &[Gfs2Mount] {
+        &self.last.gfs2_mounts
     }
 
     /// The directory of a GFS2 that is mounted without `errors=panic`.
@@ -118,42 +132,80 @@ struct Reader {
     changes: MountTable,
     /// Inode and time of the list in the last survey; `None` if that survey has failed.
     version: Option<(u64, i64)>,
+    gfs2s: Vec<Gfs2>,
+}
+
+/// A GFS2 that uses the DLM.
+struct Gfs2 {
+    lockspace: u32,
+    device: PathBuf,
+    watched: Watched,
+    recovery: Recovery,
 }
 
 impl Reader {
     /// Fills the survey if anything has changed, and tells whether it has done so.
     fn refresh(&mut self, survey: &mut Survey) -> bool {
+        let has_news_of_recoveries = self.look_at_recoveries();
         let version = fs::metadata(&self.list).map_or((0, 0), |list| (list.ino(), list.mtime_nsec()));
-        if !self.changes.has_changed() && self.version == Some(version) {
+        if !self.changes.has_changed() && self.version == Some(version) && !has_news_of_recoveries {
             return false;
         }
-        self.version = read(&self.list, survey).is_ok().then_some(version);
+        self.version = self.read(survey).is_ok().then_some(version);
         self.version.is_some()
     }
-}
 
-fn read(list: &Path, survey: &mut Survey) -> io::Result<()> {
-    let mut text = String::new();
-    match File::open(list) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        file => _ = file?.take(LIST_BYTES_MAX).read_to_string(&mut text)?,
+    /// True if one has changed.
+    fn look_at_recoveries(&mut self) -> bool {
+        let (now_ms, mut has_changed) = (clock::boottime_ms(), false);
+        self.gfs2s.retain(|gfs2| gfs2.watched.lasts());
+        for Gfs2 { device, watched, recovery, .. } in &mut self.gfs2s {
+            let found = watched.look(now_ms, || journals::count(device));
+            has_changed |= std::mem::replace(recovery, found) != found;
+        }
+        has_changed
     }
-    let lines: Vec<Line> = fstab::lines(&text).take(LOCKSPACES_MAX).collect();
-    survey.without_panic = None;
-    survey.listed.clear();
-    survey.listed.extend(lines.iter().map(unmounted));
-    MountTable::open()?.each(&mut |mounted| {
-        // Of several mounts on one directory, the last one hides the others.
-        if let Some(index) = lines.iter().position(|line| mounted.is_on(&line.directory)) {
-            survey.listed[index].is_mounted = is_of_kind(mounted.kind, &lines[index].kind);
-            if mounted.kind == "gfs2" {
-                survey.listed[index].lockspace = gfs2::lockspace_of(mounted, gfs2::SYSFS.as_ref()).map(|it| it.id());
+
+    fn read(&mut self, survey: &mut Survey) -> io::Result<()> {
+        let mut text = String::new();
+        match File::open(&self.list) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            file => _ = file?.take(LIST_BYTES_MAX).read_to_string(&mut text)?,
+        }
+        let lines: Vec<Line> = fstab::lines(&text).take(LOCKSPACES_MAX).collect();
+        survey.without_panic = None;
+        survey.gfs2_mounts.clear();
+        survey.listed.clear();
+        survey.listed.extend(lines.iter().map(unmounted));
+        MountTable::open()?.each(&mut |mounted| {
+            // Of several mounts on one directory, the last one hides the others.
+            if let Some(index) = lines.iter().position(|line| mounted.is_on(&line.directory)) {
+                survey.listed[index].is_mounted = is_of_kind(mounted.kind, &lines[index].kind);
             }
+            if survey.gfs2_mounts.len() < LOCKSPACES_MAX {
+                survey.gfs2_mounts.extend(self.gfs2_mount(mounted));
+            }
+            if survey.without_panic.is_none() && gfs2::lacks_panic(mounted, gfs2::SYSFS.as_ref()) {
+                survey.without_panic = Some(beginning(&mounted.directory().to_string_lossy()));
+            }
+        })
+    }
+
+    /// `None` unless this is a GFS2 that uses the DLM, which is watched from now on.
+    fn gfs2_mount(&mut self, mounted: &MountLine<'_>) -> Option<Gfs2Mount> {
+        if mounted.kind != "gfs2" {
+            return None;
         }
-        if survey.without_panic.is_none() && gfs2::lacks_panic(mounted, gfs2::SYSFS.as_ref()) {
-            survey.without_panic = Some(beginning(&mounted.directory().to_string_lossy()));
+        let (name, in_sysfs) = gfs2::lockspace_of(mounted, gfs2::SYSFS.as_ref())?;
+        let lockspace = name.id();
+        if !self.gfs2s.iter().any(|gfs2| gfs2.lockspace == lockspace) {
+            let device = scan::node_of(mounted.number)?;
+            let watched = Watched::new(in_sysfs, dlm::members_directory(name));
+            self.gfs2s.push(Gfs2 { lockspace, device, watched, recovery: Recovery::default() });
         }
-    })
+        let recovery = self.gfs2s.iter().find(|gfs2| gfs2.lockspace == lockspace)?.recovery;
+        Some(Gfs2Mount { directory: beginning(&mounted.directory().to_string_lossy()), lockspace, recovery })
+    }
 }
 
 /// A line that only depends on a cluster file system may have a type such as `none` or `auto`.
@@ -169,7 +221,7 @@ fn unmounted(line: &Line) -> FstabMount {
         options: beginning(&line.options),
     };
     let info = MountInfo { state: MountState::Waiting(MountWait::Gate), since_ms: 0 };
-    FstabMount { mount, is_automatic: line.is_automatic(), is_mounted: false, lockspace: None, info }
+    FstabMount { mount, is_automatic: line.is_automatic(), is_mounted: false, info }
 }
 
 /// As much of the text as fits.

@@ -120,7 +120,7 @@ fn number(bytes: &[u8], at: usize) -> Option<u64> {
 }
 
 /// Reads from any offset. The result is shorter at the end of the disk.
-fn read(file: &BlockFile, at: u64, length: u64) -> Result<Vec<u8>, BlockError> {
+pub fn read(file: &BlockFile, at: u64, length: u64) -> Result<Vec<u8>, BlockError> {
     let disk_end = file.disk_bytes() / ALIGN_BYTES * ALIGN_BYTES;
     let end = at.saturating_add(length).min(disk_end);
     if at >= end {

@@ -292,6 +292,13 @@ fn wwid(path: &Path) -> Option<String> {
         .filter(|name| ["wwid:naa.", "wwid:eui.", "wwid:uuid."].iter().any(|kind| name.starts_with(kind)))
 }
 
+/// The kernel's node for the block device with this `major:minor`.
+pub fn node_of(number: &str) -> Option<PathBuf> {
+    let dir = fs::read_link(Path::new("/sys/dev/block").join(number)).ok()?;
+    // sysfs writes the slash of a name such as cciss/c0d0 as an exclamation mark.
+    Some(Path::new("/dev").join(dir.file_name()?.to_str()?.replace('!', "/")))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

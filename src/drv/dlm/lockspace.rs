@@ -12,6 +12,11 @@ use crate::drv::file_error::{FileError, Path, path};
 
 /// The configfs directory with the members of all lockspaces.
 const DIR: &str = "/sys/kernel/config/dlm/cluster/spaces";
+
+/// The directory that has an entry for each member of a lockspace.
+pub fn members_directory(name: LockspaceName) -> std::path::PathBuf {
+    [DIR, name.as_str(), "nodes"].iter().collect()
+}
 /// How long to wait for a start to take effect. The kernel's thread only has to wake up.
 const START_WAIT: Duration = Duration::from_secs(3);
 /// Polling interval.

@@ -18,7 +18,7 @@ pub(crate) mod uevent;
 mod user;
 mod withdraw;
 
-pub use lockspace::is_leaving;
+pub use lockspace::{is_leaving, members_directory};
 pub use user::{User, user_of};
 pub use withdraw::{Withdrawals, journals_left, replay_skipped};
 

@@ -1,7 +1,7 @@
 //! The mount options that keep a GFS2 from being damaged.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::MountLine;
 use crate::base::LockspaceName;
@@ -40,13 +40,13 @@ pub fn lacks_panic(line: &MountLine<'_>, sysfs: &Path) -> bool {
     lockspace_of(line, sysfs).is_some()
 }
 
-/// The lockspace of a mounted GFS2 that uses the DLM. Its directory is called `CLUSTER:LOCKSPACE`.
-pub fn lockspace_of(line: &MountLine<'_>, sysfs: &Path) -> Option<LockspaceName> {
+/// The lockspace of a mounted GFS2 that uses the DLM, and its directory, which is called `CLUSTER:LOCKSPACE`.
+pub fn lockspace_of(line: &MountLine<'_>, sysfs: &Path) -> Option<(LockspaceName, PathBuf)> {
     let entry = fs::read_dir(sysfs).ok()?.flatten().find(|entry| {
         let is = |name, value| fs::read_to_string(entry.path().join(name)).is_ok_and(|text| text.trim() == value);
         is("id", line.number) && is("lock_module/proto_name", "lock_dlm")
     })?;
-    LockspaceName::new(entry.file_name().to_str()?.rsplit(':').next()?)
+    Some((LockspaceName::new(entry.file_name().to_str()?.rsplit(':').next()?)?, entry.path()))
 }
 
 #[cfg(test)]

@@ -63,6 +63,12 @@ pub fn clause(snapshot: &Snapshot<'_>, reason: Reason, f: &mut Formatter<'_>) ->
         Trouble::Lockspace if let Some(lockspace) = agent.lockspaces.iter().find(|it| it.waits.is_some()) => {
             write!(f, "lockspace {} grants no locks", lockspace.name)
         }
+        Trouble::Recovery if let Some(directory) = snapshot.gfs2_with(|recovery| recovery.is_awaited) => {
+            write!(f, "{directory} is blocked until a failed node's journal is recovered")
+        }
+        Trouble::UnknownJournal if let Some(directory) = snapshot.gfs2_with(|it| it.has_unknown_journal) => {
+            write!(f, "{directory} has a journal that this node does not know, and could not recover")
+        }
         Trouble::Locks if let Some(shortage) = shortage(snapshot) => write!(f, "{}", WithNames(snapshot, shortage)),
         Trouble::Blocked if let Some(first) = reason.nodes().first().map(|node| snapshot.name(node)) => {
             write!(f, "stalled storage on {nodes} blocks the file systems ")?;

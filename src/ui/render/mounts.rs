@@ -52,11 +52,12 @@ pub(super) fn list(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     Ok(())
 }
 
-/// One word. A file system is blocked while it waits for a fence, or for a node that has lost its storage.
+/// One word. A file system is blocked while it waits for a fence, a recovery, or a node that has lost its storage.
 pub(super) fn state(snapshot: &Snapshot<'_>, mount: &Mount, info: &MountInfo) -> &'static str {
     let waits = !snapshot.may_mount()
         || !snapshot.status.blockers().is_empty()
-        || snapshot.lockspace_of(mount).is_some_and(|lockspace| lockspace.waits.is_some());
+        || snapshot.lockspace_of(mount).is_some_and(|lockspace| lockspace.waits.is_some())
+        || snapshot.gfs2_on(mount).is_some_and(|gfs2| gfs2.recovery.is_awaited);
     match info.state {
         MountState::Mounted { .. } if waits && snapshot.agent.leaving.is_none() => "blocked",
         state => word(state),

@@ -82,6 +82,7 @@ pub fn with_snapshot<T>(
         hooks: Default::default(),
         has_watchdog: true,
         fstab: &[],
+        gfs2_mounts: &[],
         without_panic: None,
         lacks_boot_marker: false,
         refused_config: None,

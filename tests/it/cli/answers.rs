@@ -22,7 +22,7 @@ use quorate::ui::console::Console;
 use quorate::ui::messages::gate_line;
 use quorate::ui::render::render;
 use quorate::ui::snapshot::Leaving;
-use quorate::ui::snapshot::{DeviceNode, Gap, Gaps};
+use quorate::ui::snapshot::{DeviceNode, Gap, Gaps, Gfs2Mount, Recovery};
 use quorate::ui::{
     AgentEvent, AgentInfo, Form, LockspaceInfo, LockspaceState, LockspaceWait, MountInfo, MountState, MountWait,
     Snapshot, Topic, answer,
@@ -582,6 +582,22 @@ fn a_file_system_beyond_the_data_disks_is_an_alarm_that_names_its_device() {
             assert!(text.contains("confirm-off"), "no way out of a held recovery: {text}");
         }
     });
+}
+
+#[test]
+fn a_gfs2_that_cannot_recover_a_journal_is_named() {
+    for (recovery, want) in [
+        (Recovery { has_unknown_journal: true, is_awaited: false }, "/storage has a journal that this node does not"),
+        (Recovery { has_unknown_journal: false, is_awaited: true }, "/storage is blocked until a failed node's"),
+    ] {
+        let gfs2_mounts = &[Gfs2Mount { directory: "/storage".try_into().unwrap(), lockspace: 1, recovery }];
+        with(&active(), &cluster(), |snapshot| {
+            let snapshot = Snapshot { agent: &AgentInfo { gfs2_mounts, ..*snapshot.agent }, ..*snapshot };
+            let mut text = String::new();
+            render(Topic::Status, Form::Text, &snapshot, &mut text).unwrap();
+            assert!(unwrapped(&text).contains(want), "{text}");
+        });
+    }
 }
 
 #[test]

@@ -390,6 +390,7 @@ pub fn with_plocks<T>(
         hooks: Default::default(),
         has_watchdog: true,
         fstab: &[],
+        gfs2_mounts: &[],
         without_panic: None,
         lacks_boot_marker: false,
         refused_config: None,

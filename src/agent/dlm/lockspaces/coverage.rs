@@ -5,9 +5,7 @@
 //! fs/ocfs2/super.c ocfs2_mount_volume), so a refusal is in time. A volume that later grows onto another disk raises
 //! an alarm, and the core holds its recoveries. Everything here comes from sysfs and /run, so no disk can block it.
 
-use std::fs;
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
 
 use crate::base::{CRC32C, DiskSet, LockspaceName};
 use crate::config::Cluster;
@@ -56,9 +54,7 @@ impl DataDisks {
 
 impl Devices for DataDisks {
     fn find(&self, number: &str) -> Option<DeviceNode> {
-        let dir = fs::read_link(Path::new("/sys/dev/block").join(number)).ok()?;
-        // sysfs writes the slash of a name such as cciss/c0d0 as an exclamation mark.
-        DeviceNode::of(&format!("/dev/{}", dir.file_name()?.to_str()?.replace('!', "/")))
+        DeviceNode::of(scan::node_of(number)?.to_str()?)
     }
 
     fn layout(&self, device: DeviceNode) -> u32 {
