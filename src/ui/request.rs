@@ -128,29 +128,37 @@ impl Display for ServiceCommand {
     }
 }
 
-/// `config apply FILE [--is-off NODE,NODE]`
+/// `config apply [FILE] [--is-off NODE,NODE]`
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ApplyCommand {
-    /// A compiled configuration.
+    /// A compiled configuration. It is empty if the configuration is pasted into the console.
     pub file: FilePath,
     /// The removed nodes, which the operator knows to be off; see `change::removes_only`. It may be empty.
     pub is_off: Word<NAME_BYTES_MAX>,
 }
 
 impl ApplyCommand {
-    fn parse<'a>(file: &str, mut rest: impl Iterator<Item = &'a str>) -> Option<ApplyCommand> {
-        let is_off = match (rest.next(), rest.next(), rest.next()) {
-            (None, ..) => "",
-            (Some("--is-off"), Some(nodes), None) => nodes,
+    /// `first`: the word after `apply`.
+    fn parse<'a>(first: Option<&'a str>, mut rest: impl Iterator<Item = &'a str>) -> Option<ApplyCommand> {
+        let (file, is_off) = match [first, rest.next(), rest.next(), rest.next()] {
+            [None, ..] => ("", ""),
+            [Some("--is-off"), nodes, None, _] => ("", nodes?),
+            [Some(file), None, ..] => (file, ""),
+            [Some(file), Some("--is-off"), Some(nodes), None] => (file, nodes),
             _ => return None,
         };
         Some(ApplyCommand { file: Word::of(file)?, is_off: Word::of(is_off)? })
+    }
+
+    /// True if it names no file.
+    pub fn is_pasted(&self) -> bool {
+        self.file.as_str().is_empty()
     }
 }
 
 impl Display for ApplyCommand {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "config apply {}", self.file.as_str())?;
+        write!(f, "config apply{}{}", if self.is_pasted() { "" } else { " " }, self.file.as_str())?;
         match self.is_off.as_str() {
             "" => Ok(()),
             nodes => write!(f, " --is-off {nodes}"),
@@ -216,7 +224,7 @@ impl Request {
             ("dismiss", None, None) => Some(Request::Dismiss),
             ("test-alarm", None, None) => Some(Request::TestAlarm),
             ("expect-pause", Some(time), None) => pause_s(time).map(Request::ExpectPause),
-            ("config", Some("apply"), Some(file)) => ApplyCommand::parse(file, rest).map(Request::Apply),
+            ("config", Some("apply"), first) => ApplyCommand::parse(first, rest).map(Request::Apply),
             ("leave", None, None) => Some(Request::Leave),
             ("leave", Some("now" | "--now"), None) => Some(Request::LeaveNow),
             ("leave", Some("--shutdown"), None) => Some(Request::LeaveForShutdown),
@@ -242,7 +250,9 @@ impl Request {
             Request::Leave | Request::LeaveNow | Request::LeaveForShutdown => {
                 "This node is leaving; `status` shows the progress."
             }
-            Request::Apply(_) => "Reading the file. The result is shown on the consoles and by `config status`.",
+            Request::Apply(_) => {
+                "Checking the configuration. The result is shown on the consoles and by `config status`."
+            }
             Request::Service(_) => "Accepted. `service list` shows the result.",
             Request::Reboot | Request::Poweroff => "Shutting down; `status` shows the progress.",
             Request::Reset => "Resetting this machine.",

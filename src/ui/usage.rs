@@ -147,9 +147,9 @@ pub static WORDS: [Usage; 47] = [
     row(
         Kind::Show,
         "config",
-        "[show] | status [json] | apply COMPILED-FILE [--is-off NODE,NODE]; \
+        "[show] | status [json] | apply [COMPILED-FILE] [--is-off NODE,NODE]; without a file, paste it as Base64; \
          for the rest use `quorate config` in a shell",
-        "the configuration; `config status`, `config apply FILE`",
+        "the configuration; `config status`, `config apply`",
         &["show", "status", "apply"],
     ),
     row(Kind::Change, "drain", "[NODE]", "move all services off this node, or NODE; asks first", &[]),

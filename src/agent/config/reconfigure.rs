@@ -92,10 +92,10 @@ impl Configs {
     }
 
     /// Replaces the incoming blob with a complete one.
-    pub fn put_whole(&mut self, blob: &Blob) {
+    pub fn put_whole(&mut self, blob: &[u8]) {
         self.from = None;
         self.incoming.clear();
-        // Cannot overflow: same capacity.
+        // One that is too large is left out, and refused as truncated.
         let _ = self.incoming.extend_from_slice(blob);
     }
 

@@ -85,7 +85,7 @@ impl Consoles {
     /// Changes the name in the prompt of all consoles.
     pub fn rename(&mut self, name: &str) {
         for shell in &mut self.shells {
-            *shell.console = Console::new(name);
+            *shell.console = new_console(name);
         }
     }
 
@@ -102,7 +102,7 @@ impl Consoles {
         if !serial.is_interactive() {
             return self.plain.push(serial).is_ok();
         }
-        let mut console = Box::new(Console::new(name));
+        let mut console = Box::new(new_console(name));
         console.greet(env!("CARGO_PKG_VERSION"));
         self.shells.push(Shell { port: port.into(), serial, console }).is_ok()
     }
@@ -134,6 +134,11 @@ impl Consoles {
             }
         }
         self.verify_passwords();
+    }
+
+    /// Lends the configuration that was pasted and confirmed on a console to `take`. False if there is none.
+    pub fn take_paste(&mut self, take: &mut dyn FnMut(&[u8])) -> bool {
+        self.shells.iter_mut().any(|shell| shell.console.take_paste(&mut *take))
     }
 
     fn verify_passwords(&mut self) {
@@ -183,4 +188,10 @@ impl Consoles {
     pub fn descriptors(&self) -> impl Iterator<Item = PollFd<'_>> {
         self.shells.iter().filter_map(|shell| shell.serial.input())
     }
+}
+
+fn new_console(name: &str) -> Console {
+    let mut console = Console::new(name);
+    console.accept_pastes();
+    console
 }

@@ -47,7 +47,7 @@ const SOCKET_CHECK_MS: u64 = 500;
 
 /// The consoles, the socket and the hooks of an agent.
 pub(crate) struct Operator {
-    consoles: Consoles,
+    pub consoles: Consoles,
     /// A console has not accepted all of its output.
     console_pending: bool,
     server: Server,

@@ -9,6 +9,7 @@ use crate::cluster::event::Event;
 use crate::cluster::leaving::Leaving;
 use crate::config::change;
 use crate::drv::os::clock;
+use crate::ui::request::ApplyCommand;
 use crate::ui::snapshot::{ConfigInfo, DiskCopy};
 use crate::wire::Message;
 
@@ -80,14 +81,29 @@ impl Agent {
 
     /// Processes a file that an operator named on a console.
     pub(super) fn take_config_file(&mut self) {
-        let Agent { node, configs, config_file, cluster, .. } = self;
-        let Some((command, read)) = config_file.collect() else { return };
-        let settings = read.and_then(|blob| {
-            configs.put_whole(blob);
-            configs.check_services(node, cluster)?;
-            configs.apply(node, cluster, command.is_off.as_str())
-        });
-        match settings {
+        match self.config_file.collect() {
+            Some((command, Ok(blob))) => {
+                self.configs.put_whole(blob);
+                self.apply_received(command);
+            }
+            Some((command, Err(why))) => log::error!("{command} refused: {why}"),
+            None => {}
+        }
+    }
+
+    /// Processes a configuration that an operator has pasted into a console.
+    pub(super) fn take_pasted_config(&mut self, command: ApplyCommand) {
+        if self.operator.consoles.take_paste(&mut |blob| self.configs.put_whole(blob)) {
+            self.apply_received(command);
+        } else {
+            log::error!("{command} refused: only a serial console takes a pasted configuration; name its file");
+        }
+    }
+
+    fn apply_received(&mut self, command: ApplyCommand) {
+        let Agent { node, configs, cluster, .. } = self;
+        let checked = configs.check_services(node, cluster);
+        match checked.and_then(|()| configs.apply(node, cluster, command.is_off.as_str())) {
             Ok(settings) => self.apply(&settings),
             Err(why) => log::error!("{command} refused: {why}"),
         }

@@ -156,6 +156,7 @@ impl Agent {
                     _ => self.begin_leaving(now_ms, Manner::Shutdown),
                 }
             }
+            Command::Apply(command) if command.is_pasted() => self.take_pasted_config(command),
             Command::Apply(command) => {
                 if !self.config_file.read(command) {
                     log::error!("{command} ignored: another file is still being read");

@@ -22,10 +22,12 @@ impl Console {
             Effect::Cancelled => {
                 let _ = self.output.write_str("^C\n");
                 self.editor.clear();
+                self.paste.wipe();
                 self.mode = Mode::Command;
                 self.prompt();
             }
             Effect::Closed if self.mode != Mode::Command => {
+                self.paste.wipe();
                 self.mode = Mode::Command;
                 let _ = self.output.write_str("\nNothing was done.\n");
                 self.prompt();
@@ -136,6 +138,7 @@ impl Console {
 fn prompt_of<'a>(mode: &Mode, name: &'a str) -> [&'a str; 2] {
     match mode {
         Mode::Confirm(_) => ["Type yes to confirm: ", ""],
+        Mode::Paste(_) => ["Paste now: ", ""],
         _ => [name, "> "],
     }
 }

@@ -174,13 +174,14 @@ impl Console {
         }
     }
 
-    /// Clears the previous user's state: any `watch` or confirmation prompt, the input line, the history and the pager.
+    /// Clears the previous user's state: any `watch`, paste or question, the input line, the history and the pager.
     pub(super) fn log_out(&mut self, why: fmt::Arguments<'_>) {
         if let Some(login) = &mut self.login {
             login.reset();
         }
         self.mode = Mode::Command;
         self.editor = Editor::new();
+        self.paste.wipe();
         self.output.end_page();
         self.wipe();
         let _ = self.output.write_fmt(why);

@@ -16,6 +16,7 @@ mod keys;
 mod line;
 mod login;
 mod output;
+mod paste;
 
 use core::fmt::{self, Write};
 
@@ -24,7 +25,7 @@ use heapless::{String, Vec};
 use super::answer;
 use super::query::Query;
 use super::refusal::refusal;
-use super::request::Request;
+use super::request::{ApplyCommand, Request};
 use super::snapshot::Snapshot;
 use super::topic::{Form, Topic};
 use super::usage::{self, Misuse};
@@ -36,6 +37,7 @@ use editor::Editor;
 use keys::{Key, Keys};
 use login::{Entered, Login, State};
 use output::Output;
+use paste::Paste;
 
 pub use history::{HISTORY_LINES, LINE_BYTES_MAX};
 pub use login::{Hidden, Typed, WRONG_MS_MAX};
@@ -55,6 +57,7 @@ pub struct Console {
     editor: Editor,
     output: Output,
     mode: Mode,
+    paste: Paste,
     terminal_lines: u16,
     ansi: bool,
     /// `None`: no password is needed.
@@ -74,6 +77,8 @@ enum Mode {
     Command,
     /// Editing the reply to a confirmation prompt.
     Confirm(Request),
+    /// Taking the configuration for this command.
+    Paste(ApplyCommand),
     /// Running `watch`. Any key stops it.
     Watch {
         query: Query,
@@ -98,6 +103,7 @@ impl Console {
             editor: Editor::new(),
             output: Output::new(),
             mode: Mode::Command,
+            paste: Paste::default(),
             terminal_lines: TERMINAL_LINES,
             ansi: true,
             login: None,
@@ -216,6 +222,7 @@ impl Console {
                 self.prompt();
                 None
             }
+            Mode::Paste(command) => self.paste_key(command, key),
             Mode::Command | Mode::Confirm(_) => self.edit(key),
         }
     }
@@ -245,8 +252,10 @@ impl Console {
             let yes = self.editor.text().trim() == "yes" && !self.editor.is_overlong();
             self.editor.clear();
             if yes {
+                self.paste.is_confirmed = matches!(request, Request::Apply(command) if command.is_pasted());
                 return Some(Query::Do(request));
             }
+            self.paste.wipe();
             let _ = self.output.write_str("Nothing was done.\n");
             self.prompt();
             return None;
@@ -273,6 +282,10 @@ impl Console {
         match input {
             Input::Builtin(builtin) => self.run(builtin),
             Input::Query(query @ Query::Do(Request::Service(command))) if !command.interrupts() => Some(query),
+            Input::Query(Query::Do(Request::Apply(command))) if command.is_pasted() => {
+                self.begin_paste(command);
+                None
+            }
             Input::Query(Query::Do(request)) => Some(Query::May(request)),
             Input::Query(query) => Some(query),
         }
@@ -357,7 +370,7 @@ impl Console {
             _ => render(&mut self.output),
         };
         match self.mode {
-            Mode::Watch { .. } => {}
+            Mode::Watch { .. } | Mode::Paste(_) => {}
             Mode::Follow => {
                 let _ = self.output.write_str("Showing new events. Any key stops it.\n");
             }
