@@ -15,7 +15,7 @@ use crate::base::ClusterId;
 use crate::config::blob;
 use crate::config::mount::uses_dlm;
 use crate::drv::mount::{self, Report, Wanted};
-use crate::drv::os::{clock, process, program};
+use crate::drv::os::{boot, clock, process, program};
 use crate::resource;
 use crate::resource::guard::{client, keeper, wishes};
 use crate::resource::unit::{self, Unit};
@@ -29,7 +29,8 @@ pub struct ChildCommand {
     #[argh(option)]
     pub agent: Option<u32>,
     /// task: `mount` DEVICE DIRECTORY TYPE OPTIONS or `umount` DIRECTORY, which report progress in binary on standard
-    /// output; `run` PROGRAM ARGUMENT...; `resource`, which gets an operation from the agent; `on-data-disks` DEVICE,
+    /// output; `run` PROGRAM ARGUMENT...; `shell`, for the console of an image;
+    /// `resource`, which gets an operation from the agent; `on-data-disks` DEVICE,
     /// which succeeds if fencing covers the device; `has-no-keys` DEVICE, which exits with 1 if the disk has
     /// registrations; `names` nodes or services, for the shells' completion; `guard-units` CONFIG DIRECTORY and
     /// `mount-units` DIRECTORY, for systemd's generator; `before-mount` DIRECTORY and `before-gfs2-mount` DEVICE
@@ -66,6 +67,7 @@ impl ChildCommand {
                 eprintln!("cannot start the program: {}", program::become_program(program, arguments));
                 return Exit::No;
             }
+            ["shell"] => return exit_of("start the shell", Err(program::become_shell(boot::SHELL))),
             ["on-data-disks", device] => return finish("quorate", on_data_disks(device)),
             ["names", kind] => return finish("quorate", names(kind)),
             ["guard-units", file, units] => return finish("quorate", guard_units(file, units)),

@@ -25,11 +25,14 @@ pub(super) const MIGRATE: &str =
 const GATE: &str = "The gate opens by itself when a quorum has agreed on a view and every evicted node is proven \
     fenced. `status` shows what it is waiting for; `leave` closes it.";
 
-const SHELL: &str = "That command needs a shell. If this machine has none, run it on another machine that has quorate \
+const SHELL: &str = "That command needs a shell. If `shell` gives none, run it on another machine that has quorate \
                      and sees the same disks.";
-const SETUP: &str = "That command does not work at this prompt. Run it in a shell, on a node with an installed system.";
+const SETUP: &str = "That command does not work at this prompt. Run it in a shell, on a node with an installed system. \
+                     For a cluster of images, see docs/guide/images.md.";
 const LOCAL_SHELL: &str =
     "That command needs a shell on this machine. After `reboot` all configured file systems are mounted again.";
+const UNIX: &str = "This prompt has only the commands of the cluster; `help` lists them. For those of Linux, type \
+                    `shell`.";
 
 /// Explains why a command rejects an argument that other cluster managers accept, as in `votes 3`. `None` for any other
 /// line.
@@ -47,6 +50,7 @@ pub(super) fn sentence<'a>(first: &str, mut rest: impl Iterator<Item = &'a str>)
             Some(SETUP)
         }
         ("mount" | "umount", Some(_)) => Some(LOCAL_SHELL),
+        ("ls" | "cat" | "cd" | "df" | "ps" | "ip" | "ping" | "dmesg" | "sh" | "bash", _) => Some(UNIX),
         _ => None,
     }
 }

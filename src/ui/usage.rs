@@ -80,7 +80,7 @@ const fn noun(word: &'static str, verbs: &'static str, next: &'static [&'static 
 const NODE: &str = "NODE, by its name or its number in `node list`";
 
 /// All commands, in the order of `help`.
-pub static WORDS: [Usage; 47] = [
+pub static WORDS: [Usage; 48] = [
     row(Kind::Show, Topic::Status.as_str(), "[-v | json]", Topic::Status.summary(), &["-v", "json"]),
     noun(
         "node",
@@ -193,6 +193,7 @@ pub static WORDS: [Usage; 47] = [
         "`length 0`: never pause; `dumb`: no ANSI sequences (`ansi`: with)",
         &["length", "dumb", "ansi"],
     ),
+    row(Kind::Console, "shell", "", "a root shell, in an image that was built with one", &[]),
     row(Kind::Console, "exit", "", "leave `quorate console`; with a password: log out", &[]),
     row(Kind::Console, "logout", "", "same as `exit`", &[]),
 ];

@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 
-use crate::agent::operator::consoles::CONSOLES_MAX;
+use crate::agent::operator::consoles;
 use crate::agent::operator::server;
 use crate::base::limits::{NETWORKS_MAX, SERVICES_MAX};
 
 /// The eventfd, the keeper of the guards, the networks, the consoles, one operation of each service, and the agent's
 /// socket with its clients.
-const DESCRIPTORS_MAX: usize = 2 + NETWORKS_MAX + CONSOLES_MAX + SERVICES_MAX + server::DESCRIPTORS_MAX;
+const DESCRIPTORS_MAX: usize = 2 + NETWORKS_MAX + consoles::DESCRIPTORS_MAX + SERVICES_MAX + server::DESCRIPTORS_MAX;
 
 /// As a `Waker` it ends the present sleep, or the next one.
 pub struct Sleeper(OwnedFd);

@@ -8,6 +8,7 @@ use rustix::event::PollFd;
 
 use super::logger;
 use super::login::Logins;
+use super::system_shell::{self, SystemShell};
 use crate::config::Login;
 use crate::drv::os::kmsg;
 use crate::drv::os::serial::Serial;
@@ -15,7 +16,9 @@ use crate::ui::console::Console;
 use crate::ui::query::Query;
 
 /// Consoles per machine.
-pub const CONSOLES_MAX: usize = 4;
+const CONSOLES_MAX: usize = 4;
+/// Each may wait for its port, and for the terminal and the end of a system shell.
+pub const DESCRIPTORS_MAX: usize = 3 * CONSOLES_MAX;
 
 /// A console on a tty.
 struct Shell {
@@ -23,6 +26,32 @@ struct Shell {
     port: String,
     serial: Serial,
     console: Box<Console>,
+    system_shell: Option<SystemShell>,
+}
+
+impl Shell {
+    /// Starts, serves and ends the system shell, as the console wants it.
+    fn follow_console(&mut self) {
+        if !self.console.is_in_shell() {
+            self.system_shell = None;
+            return;
+        }
+        if self.system_shell.is_none() {
+            log::info!("{}: root shell opened", self.port);
+            self.system_shell =
+                SystemShell::start().inspect_err(|why| log::error!("cannot start the shell: {why}")).ok();
+        }
+        if !self.system_shell.as_mut().is_some_and(|shell| shell.relay(&mut self.console)) {
+            self.system_shell = None;
+            self.console.end_shell();
+        }
+    }
+
+    fn descriptors(&self) -> impl Iterator<Item = PollFd<'_>> {
+        // A console with output is served again after a time.
+        let system_shell = if self.console.pending().is_empty() { self.system_shell.as_ref() } else { None };
+        self.serial.input().into_iter().chain(system_shell.into_iter().flat_map(SystemShell::descriptors))
+    }
 }
 
 /// All consoles.
@@ -104,7 +133,7 @@ impl Consoles {
         }
         let mut console = Box::new(new_console(name));
         console.greet(env!("CARGO_PKG_VERSION"));
-        self.shells.push(Shell { port: port.into(), serial, console }).is_ok()
+        self.shells.push(Shell { port: port.into(), serial, console, system_shell: None }).is_ok()
     }
 
     /// Sends the queued log lines to all consoles.
@@ -126,13 +155,14 @@ impl Consoles {
 
     /// Transfers input and output as far as possible without blocking, and answers complete commands.
     pub fn serve(&mut self, now_ms: u64, answer: &mut dyn FnMut(&mut Console, Query)) {
-        for Shell { port, serial, console } in &mut self.shells {
+        for Shell { port, serial, console, .. } in &mut self.shells {
             let inside = !console.is_locked();
             let Ok(()) = console.pump(now_ms, serial, |console, query| answer(console, query));
             if inside && console.is_locked() {
                 log::info!("{port}: logged out");
             }
         }
+        self.shells.iter_mut().for_each(Shell::follow_console);
         self.verify_passwords();
     }
 
@@ -186,12 +216,15 @@ impl Consoles {
 
     /// The conditions of poll(2) for input.
     pub fn descriptors(&self) -> impl Iterator<Item = PollFd<'_>> {
-        self.shells.iter().filter_map(|shell| shell.serial.input())
+        self.shells.iter().flat_map(Shell::descriptors)
     }
 }
 
 fn new_console(name: &str) -> Console {
     let mut console = Console::new(name);
     console.accept_pastes();
+    if system_shell::is_offered() {
+        console.offer_shell();
+    }
     console
 }

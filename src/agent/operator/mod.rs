@@ -12,6 +12,7 @@ pub(crate) mod open_page;
 mod pager;
 pub(crate) mod server;
 pub(crate) mod source;
+mod system_shell;
 
 use std::fmt::{self, Write};
 use std::task::Context;

@@ -12,15 +12,18 @@ use crate::drv::disk::wwid;
 
 /// Directory with the kernel modules of an image, which are loaded in alphabetical order.
 pub const MODULES: &str = "/lib/quorate/modules";
+/// The program that `shell` on the console of an image starts, if it exists.
+pub const SHELL: &str = "/etc/quorate/shell";
 /// linux/module.h MODULE_INIT_COMPRESSED_FILE.
 const COMPRESSED: i32 = 4;
 
 /// File systems that every image needs, in mount order.
-const MOUNTS: [(&str, &str, MountFlags); 5] = [
+const MOUNTS: [(&str, &str, MountFlags); 6] = [
     ("proc", "/proc", MountFlags::NOSUID.union(MountFlags::NODEV).union(MountFlags::NOEXEC)),
     ("sysfs", "/sys", MountFlags::NOSUID.union(MountFlags::NODEV).union(MountFlags::NOEXEC)),
     ("cgroup2", "/sys/fs/cgroup", MountFlags::NOSUID.union(MountFlags::NODEV).union(MountFlags::NOEXEC)),
     ("devtmpfs", "/dev", MountFlags::NOSUID),
+    ("devpts", "/dev/pts", MountFlags::NOSUID.union(MountFlags::NOEXEC)),
     ("tmpfs", "/run", MountFlags::NOSUID.union(MountFlags::NODEV)),
 ];
 

@@ -139,6 +139,14 @@ pub fn become_program(program: &str, arguments: &[&str]) -> io::Error {
     Command::new(program).args(arguments).exec()
 }
 
+/// Replaces this process by a login shell, whose terminal is the standard input. Returns only if that fails.
+pub fn become_shell(program: &str) -> io::Error {
+    match rustix::process::setsid().and_then(|_| rustix::process::ioctl_tiocsctty(rustix::stdio::stdin())) {
+        Ok(()) => Command::new(program).arg0("-sh").exec(),
+        Err(errno) => errno.into(),
+    }
+}
+
 fn start(mut command: Command, slot: &Slot) -> io::Result<(Child, PipeReader, OwnedFd)> {
     let (pipe, theirs) = io::pipe()?;
     ioctl_fionbio(&pipe, true)?;

@@ -20,6 +20,8 @@ pub(super) enum Builtin {
     Length(u16),
     /// Sets whether the terminal supports ANSI sequences.
     Ansi(bool),
+    /// Hands the console to a system shell.
+    Shell,
     Leave,
 }
 
@@ -57,6 +59,7 @@ pub(super) fn parse(line: &str) -> Input {
         ("terminal", Some("length"), Some(lines), None) => lines.parse().ok().map(Builtin::Length),
         ("terminal", Some("dumb"), None, None) => Some(Builtin::Ansi(false)),
         ("terminal", Some("ansi"), None, None) => Some(Builtin::Ansi(true)),
+        ("shell", None, None, None) => Some(Builtin::Shell),
         ("exit" | "logout", None, None, None) => Some(Builtin::Leave),
         _ => None,
     };

@@ -182,6 +182,7 @@ impl Console {
         self.mode = Mode::Command;
         self.editor = Editor::new();
         self.paste.wipe();
+        self.take_shell_input();
         self.output.end_page();
         self.wipe();
         let _ = self.output.write_fmt(why);

@@ -11,6 +11,7 @@
 
 mod builtin;
 mod editor;
+mod handover;
 mod history;
 mod keys;
 mod line;
@@ -34,6 +35,7 @@ use crate::base::limits::{NAME_BYTES_MAX, SERVICES_MAX};
 use crate::base::nearest::Meant;
 use builtin::{Builtin, Input, without_name};
 use editor::Editor;
+use handover::INPUT_BYTES;
 use keys::{Key, Keys};
 use login::{Entered, Login, State};
 use output::Output;
@@ -58,6 +60,8 @@ pub struct Console {
     output: Output,
     mode: Mode,
     paste: Paste,
+    /// The keys that the system shell has not got yet; `None` if no shell is offered.
+    for_shell: Option<Box<Vec<u8, INPUT_BYTES>>>,
     terminal_lines: u16,
     ansi: bool,
     /// `None`: no password is needed.
@@ -89,6 +93,8 @@ enum Mode {
     },
     /// Following new events. Any key stops it.
     Follow,
+    /// A system shell gets the keys.
+    Shell,
 }
 
 impl Console {
@@ -104,6 +110,7 @@ impl Console {
             output: Output::new(),
             mode: Mode::Command,
             paste: Paste::default(),
+            for_shell: None,
             terminal_lines: TERMINAL_LINES,
             ansi: true,
             login: None,
@@ -180,7 +187,9 @@ impl Console {
     /// the line. The rest must be fed after the answer.
     pub fn feed(&mut self, bytes: &[u8]) -> (usize, Option<Query>) {
         for (position, &byte) in bytes.iter().enumerate() {
-            if let Some(request) = self.keys.take(byte).and_then(|key| self.key(key)) {
+            if self.mode == Mode::Shell {
+                self.type_into_shell(byte);
+            } else if let Some(request) = self.keys.take(byte).and_then(|key| self.key(key)) {
                 return (position + 1, Some(request));
             }
         }
@@ -222,6 +231,7 @@ impl Console {
                 self.prompt();
                 None
             }
+            Mode::Shell => None,
             Mode::Paste(command) => self.paste_key(command, key),
             Mode::Command | Mode::Confirm(_) => self.edit(key),
         }
@@ -303,6 +313,10 @@ impl Console {
             }
             Builtin::Length(lines) => self.terminal_lines = lines,
             Builtin::Ansi(ansi) => self.ansi = ansi,
+            Builtin::Shell => {
+                self.begin_shell();
+                return None;
+            }
             Builtin::Leave => {
                 self.leave();
                 return None;
@@ -370,7 +384,7 @@ impl Console {
             _ => render(&mut self.output),
         };
         match self.mode {
-            Mode::Watch { .. } | Mode::Paste(_) => {}
+            Mode::Watch { .. } | Mode::Paste(_) | Mode::Shell => {}
             Mode::Follow => {
                 let _ = self.output.write_str("Showing new events. Any key stops it.\n");
             }
@@ -388,6 +402,11 @@ impl Console {
     pub fn note(&mut self, text: fmt::Arguments<'_>) {
         if let Mode::Watch { missed, .. } = &mut self.mode {
             *missed = missed.saturating_add(1);
+            return;
+        }
+        if self.mode == Mode::Shell {
+            // Only the shell knows what its line has, so that line stays.
+            let _ = Wrap::new(&mut self.output, 4).write_fmt(format_args!("\n{text}\n"));
             return;
         }
         // The prompt and the typed line are drawn again below it.
@@ -422,7 +441,7 @@ impl Console {
         if let Some(request) = self.tick(now_ms) {
             answer(self, request);
         }
-        let mut bytes = [0; 64];
+        let mut bytes = [0; INPUT_BYTES];
         // Read only once per call, so that continuous input cannot stall the caller.
         if port.read_ready()? {
             let count = port.read(&mut bytes)?;

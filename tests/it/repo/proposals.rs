@@ -12,8 +12,8 @@ use quorate::ui::query::Query;
 use quorate::ui::usage;
 
 /// First words in the agent's messages that are keys of the configuration, arguments, or other programs.
-const NO_COMMANDS: &str = "ansi apart_from chattr dlm dlm_tool dmesg dumb echo fsck journalctl json length lsblk \
-    multipath multipathd options port previous_key systemctl type vgchange";
+const NO_COMMANDS: &str = "ansi apart_from base64 chattr dlm dlm_tool dmesg dumb echo fsck journalctl json length \
+    lsblk multipath multipathd options port previous_key systemctl type vgchange";
 /// Files whose messages are about the console only.
 const CONSOLE_FILES: [&str; 2] = ["src/ui/usage.rs", "src/ui/console/"];
 
@@ -60,7 +60,7 @@ fn exists(file: &str, text: &str) -> bool {
         [first, ..] if !of_agent => usage::of(first).is_none() || args.contains(&"=") || shell_knows(&args),
         [first, ..] if first.starts_with('-') || NO_COMMANDS.split(' ').any(|word| word == first) => true,
         // A shell has these from the operating system.
-        ["reboot" | "poweroff", ..] => console_knows(&args),
+        ["reboot" | "poweroff" | "shell", ..] => console_knows(&args),
         _ => console_knows(&args) && (CONSOLE_FILES.iter().any(|start| file.starts_with(start)) || shell_knows(&args)),
     }
 }

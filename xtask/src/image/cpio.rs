@@ -53,8 +53,11 @@ impl Archive {
         self.entry(path, ModeFileType::Regular, mode, (0, 0), contents)
     }
 
-    /// Adds a symbolic link in a directory that exists.
+    /// Adds a symbolic link and its parent directories.
     pub fn link(&mut self, path: &str, target: &str) -> Result<()> {
+        if let Some((directory, _)) = path.rsplit_once('/') {
+            self.directory(directory)?;
+        }
         self.entry(path, ModeFileType::Symlink, 0o777, (0, 0), target.as_bytes())
     }
 

@@ -6,7 +6,9 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 use fs_err as fs;
+use quorate::cli::SHUTDOWN_TOOLS;
 use quorate::config::{Cluster, Workload};
+use quorate::drv::os::boot;
 
 use super::cpio::Archive;
 use crate::{apt, build, process};
@@ -18,6 +20,12 @@ activation { udev_sync = 0 udev_rules = 0 verify_udev_operations = 0 monitoring 
 global { event_activation = 0 use_lvmpolld = 0 }
 backup { backup = 0 archive = 0 }
 "#;
+
+/// Busybox would take its own `reboot` and `poweroff`, and not ours.
+const PROFILE: &str = "export PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/ PS1='\\h:\\w# '
+alias reboot=/sbin/reboot poweroff=/sbin/poweroff
+";
+const BUSYBOX: &str = "/bin/busybox";
 
 /// Debian's tools for GFS2.
 const GFS2_PACKAGES: [&str; 1] = ["gfs2-utils"];
@@ -45,6 +53,8 @@ struct Addition {
 enum Contents {
     File(PathBuf),
     Text(&'static str),
+    /// A symbolic link to this path.
+    Link(&'static str),
 }
 
 /// The path of the guest tool in an image.
@@ -102,6 +112,23 @@ impl Extras {
         self
     }
 
+    /// Adds what `shell` at the console needs: busybox, the tools for GFS2, and the command `quorate`.
+    pub fn with_shell(mut self) -> Result<Self> {
+        let busybox = apt::unpack("busybox", &["busybox-static"])?;
+        let busybox = ["usr/bin/busybox", "bin/busybox"].map(|path| busybox.join(path)).into_iter().find(|it| it.exists());
+        let busybox = busybox.context("the package busybox-static has no busybox")?;
+        for applet in process::text(Command::new(&busybox).arg("--list"))?.lines() {
+            if applet != "busybox" && !SHUTDOWN_TOOLS.contains(&applet) {
+                self.add(&format!("bin/{applet}"), 0o777, Contents::Link(BUSYBOX));
+            }
+        }
+        self.add(&boot::SHELL[1..], 0o777, Contents::Link(BUSYBOX));
+        self.add("bin/quorate", 0o777, Contents::Link("/init"));
+        self.add("etc/profile", 0o644, Contents::Text(PROFILE));
+        let tools = ["mkfs.gfs2", "fsck.gfs2", "gfs2_jadd", "gfs2_grow"].map(|name| format!("usr/sbin/{name}"));
+        self.with_program(&BUSYBOX[1..], &busybox).with_programs_of(&gfs2_tools()?, &tools.each_ref().map(String::as_str))
+    }
+
     /// Adds the device mapper and dmsetup.
     pub fn with_device_mapper(self) -> Result<Self> {
         self.with_module("dm_mod").with_programs_of(&lvm_tools()?, &["sbin/dmsetup"])
@@ -157,6 +184,7 @@ impl Extras {
             match contents {
                 Contents::File(file) => archive.file(path, *mode, &fs::read(file)?)?,
                 Contents::Text(text) => archive.file(path, *mode, text.as_bytes())?,
+                Contents::Link(target) => archive.link(path, target)?,
             }
         }
         Ok(())

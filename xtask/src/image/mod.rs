@@ -59,6 +59,9 @@ pub struct Image {
     /// linked program too. Can be repeated
     #[argh(option)]
     add: Vec<String>,
+    /// add busybox and the tools for GFS2, and let `shell` on the console open a root shell
+    #[argh(switch)]
+    shell: bool,
     /// output file, if only one image is built (default: in the lab's subdirectory of the target directory)
     #[argh(option)]
     out: Option<PathBuf>,
@@ -90,6 +93,9 @@ impl Image {
         for add in &self.add {
             let (path, file) = add.split_once('=').with_context(|| format!("`--add {add}` is not PATH=FILE"))?;
             extras = extras.with_program(path.trim_start_matches('/'), Path::new(file));
+        }
+        if self.shell {
+            extras = extras.with_shell()?;
         }
         let binary = build::binary()?;
         println!("binary:    {} ({} bytes)", binary.display(), fs::metadata(&binary)?.len());
@@ -234,7 +240,6 @@ impl Contents<'_> {
         let binary = build::binary()?;
         let mut archive = Archive::new()?;
         archive.file("init", 0o755, &fs::read(binary)?)?;
-        archive.directory("sbin")?;
         for name in quorate::cli::SHUTDOWN_TOOLS {
             archive.link(&format!("sbin/{name}"), "/init")?;
         }
