@@ -4,9 +4,10 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use fs_err as fs;
 use quorate::cli::SHUTDOWN_TOOLS;
+use quorate::config::service::Kind;
 use quorate::config::{Cluster, Workload};
 use quorate::drv::os::boot;
 
@@ -68,6 +69,17 @@ impl Extras {
             self = self.with_module(&mount.kind);
             self.modules.extend((mount.kind == "ocfs2").then(|| "ocfs2_stack_user".into()));
         }
+        for service in cluster.services.iter() {
+            for kind in service.kinds() {
+                let Kind::Mount { file_system, .. } = kind else { continue };
+                self = match file_system.as_str() {
+                    // A mount without a type takes what it finds.
+                    "" => self.with_module("ext4").with_module("xfs"),
+                    "ext2" | "ext3" => self.with_module("ext4"),
+                    name => self.with_module(name),
+                };
+            }
+        }
         match &cluster.workload {
             Workload::Program(line) if line.split('\0').next() == Some(GUEST) => self.with_guest(),
             Workload::Program(_) | Workload::Nothing => Ok(self),
@@ -90,6 +102,32 @@ impl Extras {
     pub fn with_program(mut self, path: &str, program: &Path) -> Self {
         self.add(path, 0o755, Contents::File(program.into()));
         self
+    }
+
+    /// Adds files of this machine under these paths, and then the libraries that they need and that are not among them.
+    pub fn with_added(mut self, files: &[(&str, &Path)]) -> Result<Self> {
+        for (path, file) in files {
+            self = self.with_program(path.trim_start_matches('/'), file);
+        }
+        for (_, file) in files {
+            // ldd lists nothing for a script, a static program or any other file.
+            let listing = Command::new("ldd").arg(file).output().context("cannot run ldd")?.stdout;
+            for line in String::from_utf8_lossy(&listing).lines() {
+                let name = line.split_whitespace().next().unwrap_or_default();
+                if self.files.iter().any(|added| Path::new(&added.path).ends_with(name)) {
+                    continue;
+                }
+                ensure!(
+                    !line.contains("not found"),
+                    "{} needs {name}; add it with `--add /lib/{name}=FILE`",
+                    file.display()
+                );
+                for library in line.split_whitespace().filter(|word| word.starts_with('/')) {
+                    self = self.with_program(&library[1..], Path::new(library));
+                }
+            }
+        }
+        Ok(self)
     }
 
     /// Adds a program of this machine under the same path, with its libraries.
@@ -115,7 +153,8 @@ impl Extras {
     /// Adds what `shell` at the console needs: busybox, the tools for GFS2, and the command `quorate`.
     pub fn with_shell(mut self) -> Result<Self> {
         let busybox = apt::unpack("busybox", &["busybox-static"])?;
-        let busybox = ["usr/bin/busybox", "bin/busybox"].map(|path| busybox.join(path)).into_iter().find(|it| it.exists());
+        let busybox =
+            ["usr/bin/busybox", "bin/busybox"].map(|path| busybox.join(path)).into_iter().find(|it| it.exists());
         let busybox = busybox.context("the package busybox-static has no busybox")?;
         for applet in process::text(Command::new(&busybox).arg("--list"))?.lines() {
             if applet != "busybox" && !SHUTDOWN_TOOLS.contains(&applet) {
@@ -126,7 +165,8 @@ impl Extras {
         self.add("bin/quorate", 0o777, Contents::Link("/init"));
         self.add("etc/profile", 0o644, Contents::Text(PROFILE));
         let tools = ["mkfs.gfs2", "fsck.gfs2", "gfs2_jadd", "gfs2_grow"].map(|name| format!("usr/sbin/{name}"));
-        self.with_program(&BUSYBOX[1..], &busybox).with_programs_of(&gfs2_tools()?, &tools.each_ref().map(String::as_str))
+        self.with_program(&BUSYBOX[1..], &busybox)
+            .with_programs_of(&gfs2_tools()?, &tools.each_ref().map(String::as_str))
     }
 
     /// Adds the device mapper and dmsetup.
@@ -166,6 +206,25 @@ impl Extras {
         if self.files.iter().all(|file| file.path != path) {
             self.files.push(Addition { path: path.into(), mode, contents });
         }
+    }
+
+    fn find(&self, path: &str) -> Option<&Addition> {
+        self.files.iter().find(|file| Path::new("/").join(&file.path) == Path::new(path))
+    }
+
+    /// Whether there is a file with this absolute path.
+    pub fn has(&self, path: &str) -> bool {
+        self.find(path).is_some()
+    }
+
+    /// The program in the first line of the script with this absolute path.
+    pub fn interpreter_of(&self, path: &str) -> Option<String> {
+        let bytes = match &self.find(path)?.contents {
+            Contents::File(file) => fs::read(file).ok()?,
+            Contents::Text(text) => text.as_bytes().into(),
+            Contents::Link(_) => return None,
+        };
+        Some(String::from_utf8_lossy(bytes.strip_prefix(b"#!")?).split_whitespace().next()?.into())
     }
 
     /// Whether the guest tool is included.
@@ -225,6 +284,14 @@ pub fn libraries(program: &Path, tree: &Path) -> Result<Vec<PathBuf>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_program_brings_its_libraries() {
+        let files = [("/bin/web", Path::new("/bin/ls")), ("/etc/motd", Path::new("/etc/passwd"))];
+        let extras = Extras::default().with_added(&files).unwrap();
+        assert!(extras.has("/bin/web") && extras.has("/etc/motd") && extras.has("/lib64/ld-linux-x86-64.so.2"));
+        assert_eq!(extras.files.iter().filter(|file| file.path.ends_with("/libc.so.6")).count(), 1);
+    }
 
     #[test]
     fn a_shared_file_is_added_once() {

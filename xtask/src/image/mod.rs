@@ -8,6 +8,7 @@ pub mod cpio;
 mod esp;
 pub mod extras;
 pub mod kernel;
+mod programs;
 pub(crate) mod uki;
 mod vhdx;
 
@@ -55,8 +56,8 @@ pub struct Image {
     /// beside it
     #[argh(switch)]
     without_config: bool,
-    /// PATH=FILE: add FILE to the image as PATH, for example the workload's program; add the libraries of a dynamically
-    /// linked program too. Can be repeated
+    /// PATH=FILE: add FILE to the image as PATH, for example the workload's program, with the libraries that it
+    /// needs. Can be repeated
     #[argh(option)]
     add: Vec<String>,
     /// add busybox and the tools for GFS2, and let `shell` on the console open a root shell
@@ -71,7 +72,9 @@ impl Image {
     pub fn run(self) -> Result<()> {
         let board = Board::load(&self.board)?;
         let cluster = Source::read(&self.config)?.cluster()?;
-        let unfit: Vec<String> = unfit_for_image(&cluster).iter().map(ToString::to_string).collect();
+        let extras = self.extras(&cluster)?;
+        let mut unfit: Vec<String> = unfit_for_image(&cluster).iter().map(ToString::to_string).collect();
+        unfit.extend(programs::lacking(&cluster, &extras));
         if !unfit.is_empty() {
             bail!("{} cannot work in an image:\n{}", self.config, unfit.join("\n"));
         }
@@ -89,14 +92,6 @@ impl Image {
             );
         }
         let kernel = Kernel::fetch(&board.kernel.package, board.kernel.suite.as_deref())?;
-        let mut extras = Extras::default().with_needs_of(&cluster)?;
-        for add in &self.add {
-            let (path, file) = add.split_once('=').with_context(|| format!("`--add {add}` is not PATH=FILE"))?;
-            extras = extras.with_program(path.trim_start_matches('/'), Path::new(file));
-        }
-        if self.shell {
-            extras = extras.with_shell()?;
-        }
         let binary = build::binary()?;
         println!("binary:    {} ({} bytes)", binary.display(), fs::metadata(&binary)?.len());
         let bake = Bake { board: &board, kernel: &kernel, cluster: &cluster, blob: &blob(&cluster)?, extras: &extras };
@@ -123,6 +118,18 @@ impl Image {
             println!("append:    {}", board.command_line(&["quorate.node=N".into()]));
         }
         Ok(())
+    }
+
+    fn extras(&self, cluster: &Cluster) -> Result<Extras> {
+        let mut files = Vec::new();
+        for add in &self.add {
+            let (path, file) = add.split_once('=').with_context(|| format!("`--add {add}` is not PATH=FILE"))?;
+            ensure!(Path::new(file).is_file(), "`--add {add}`: there is no file {file}");
+            files.push((path, Path::new(file)));
+        }
+        // Of two files with one path, the first counts.
+        let extras = Extras::default().with_needs_of(cluster)?.with_added(&files)?;
+        if self.shell { extras.with_shell() } else { Ok(extras) }
     }
 }
 
