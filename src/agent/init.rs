@@ -297,7 +297,21 @@ fn configure(consoles: &mut Consoles) -> Result<(Box<Cluster>, NodeId), CannotSt
     // Loopback always has index 1.
     let _ = rtnetlink::link_up(1);
     let node = settle(&mut cluster, path, chosen_node(), None, consoles)?;
+    if let Err(errno) = rustix::system::sethostname(node_name(&cluster, node).as_bytes()) {
+        log::warn!("cannot set the host name: {errno}");
+    }
+    set_gateway();
     Ok((cluster, node))
+}
+
+/// Sets the default route that the kernel command line names. The cluster itself needs none.
+fn set_gateway() {
+    let cmdline = fs::read_to_string("/proc/cmdline").unwrap_or_default();
+    let Some(router) = boot::cmdline_value(&cmdline, "quorate.gateway") else { return };
+    match router.parse().map_err(std::io::Error::other).and_then(rtnetlink::set_gateway) {
+        Ok(()) => log::info!("the default route leads to {router}"),
+        Err(why) => log::error!("quorate.gateway={router}: {why}; name a router in the network of this node"),
+    }
 }
 
 /// The node id on the kernel command line.

@@ -28,6 +28,7 @@ const RTA_OIF: u16 = 4;
 const RTA_GATEWAY: u16 = 5;
 const RTA_PREFSRC: u16 = 7;
 const RT_TABLE_MAIN: u8 = 254;
+const RTPROT_STATIC: u8 = 4;
 const RTN_UNICAST: u8 = 1;
 const RTNH_F_ONLINK: u32 = 4;
 const IFLA_ADDRESS: u16 = 1;
@@ -65,6 +66,16 @@ pub fn link_up(index: u32) -> io::Result<()> {
 /// Adds an address to an interface. No error if it exists already.
 pub fn add_address(index: u32, ip: IpAddr, prefix: u8) -> io::Result<()> {
     exchange(&address_request(index, ip, prefix))
+}
+
+/// Sets the default route. The router has to be in the network of an address.
+pub fn set_gateway(router: IpAddr) -> io::Result<()> {
+    let mut request = header(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE);
+    let family = if router.is_ipv4() { AF_INET } else { AF_INET6 };
+    // The zeros stand for all destinations, all sources, any type of service, and the widest scope.
+    put(&mut request, &[family, 0, 0, 0, RT_TABLE_MAIN, RTPROT_STATIC, 0, RTN_UNICAST, 0, 0, 0, 0]);
+    ip_attribute(&mut request, RTA_GATEWAY, router);
+    exchange(&finish(request))
 }
 
 /// Adds an address or renews it. The kernel removes it after `valid_s`. `routes`: add the route to its network too.

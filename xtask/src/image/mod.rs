@@ -12,6 +12,7 @@ mod programs;
 pub(crate) mod uki;
 mod vhdx;
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
@@ -20,7 +21,8 @@ use anyhow::{Context, Result, bail, ensure};
 use argh::FromArgs;
 use fs_err as fs;
 use quorate::cli::config::unfit_for_image;
-use quorate::config::Cluster;
+use quorate::config::service::in_network;
+use quorate::config::{Cluster, Node};
 
 use self::cpio::Archive;
 use self::extras::Extras;
@@ -63,6 +65,9 @@ pub struct Image {
     /// add busybox and the tools for GFS2, and let `shell` on the console open a root shell
     #[argh(switch)]
     shell: bool,
+    /// the IP address of the nodes' default router, for clients in other networks
+    #[argh(option)]
+    gateway: Option<IpAddr>,
     /// output file, if only one image is built (default: in the lab's subdirectory of the target directory)
     #[argh(option)]
     out: Option<PathBuf>,
@@ -70,8 +75,15 @@ pub struct Image {
 
 impl Image {
     pub fn run(self) -> Result<()> {
-        let board = Board::load(&self.board)?;
+        let mut board = Board::load(&self.board)?;
         let cluster = Source::read(&self.config)?.cluster()?;
+        if let Some(router) = self.gateway {
+            let reaches = |node: &&Node| node.addresses.iter().any(|own| in_network(router, own.ip, own.prefix));
+            if let Some(node) = cluster.nodes.iter().find(|node| !reaches(node)) {
+                bail!("--gateway {router} is in no network of {}; name a router that all nodes reach", node.name);
+            }
+            board.kernel.command_line.push(format!("quorate.gateway={router}"));
+        }
         let extras = self.extras(&cluster)?;
         let mut unfit: Vec<String> = unfit_for_image(&cluster).iter().map(ToString::to_string).collect();
         unfit.extend(programs::lacking(&cluster, &extras));
