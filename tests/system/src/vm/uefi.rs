@@ -29,7 +29,7 @@ pub fn run(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     story.step("it is resumed, fences itself and rejoins", |story| resume(story, watch, &paused))
 }
 
-/// Gives the image of a release a configuration as docs/internals/images.md does, and boots three nodes from it.
+/// Gives the image of a release a configuration as docs/guide/images.md does, and boots three nodes from it.
 pub fn released(run: &Run, story: &mut Story) -> Result<()> {
     let mut config = Config::as_shipped("five-node")?.first_nodes(3);
     config.cluster.workload = Workload::Nothing;
@@ -39,7 +39,7 @@ pub fn released(run: &Run, story: &mut Story) -> Result<()> {
         let files = run.release.clone().map_or_else(release::candidate, Ok)?;
         fs::copy(release::file(&files, "-uefi.qcow2")?, scratch.path().join("quorate-any-uefi.qcow2"))?;
         fs::write(scratch.path().join("quorate.cred"), config.blob()?)?;
-        let page = fs::read_to_string(paths::workspace().join("docs/internals/images.md"))?;
+        let page = fs::read_to_string(paths::workspace().join("docs/guide/images.md"))?;
         let recipe = page.split_once("-o quorate.cred\n").and_then(|(_, rest)| rest.split_once("```"));
         let script =
             format!("{}qemu-img convert -O vhdx node.raw node.vhdx", recipe.context("the page has no recipe")?.0);
