@@ -17,12 +17,13 @@ pub struct Remedy {
 }
 
 /// Writes the answer to `explain ID`.
-pub fn explain(trouble: Trouble, out: &mut dyn Write) -> fmt::Result {
-    let Remedy { next_step, background, page } = remedy(trouble);
+pub fn explain(trouble: Trouble, is_image: bool, out: &mut dyn Write) -> fmt::Result {
+    let Remedy { next_step, background, page } = remedy_on(is_image, trouble);
     let (id, health, meaning) = (trouble.as_str(), trouble.severity().verdict(), trouble.meaning());
     let out = &mut Wrap::new(out, 0);
     writeln!(out, "{id} (health: {health}): {meaning}\n\n{background}\n")?;
-    writeln!(out, "Next step: {next_step}\nMore: /usr/share/doc/quorate/guide/{page}")
+    let directory = if is_image { "docs" } else { "/usr/share/doc/quorate" };
+    writeln!(out, "Next step: {next_step}\nMore: {directory}/guide/{page}")
 }
 
 /// Writes all ids with their meanings.
@@ -37,7 +38,59 @@ pub fn find(id: &str) -> Result<Trouble, Option<&'static str>> {
     all.clone().find(|trouble| trouble.as_str() == id).ok_or_else(|| nearest(id, all.map(Trouble::as_str)))
 }
 
-/// The remedy for this kind.
+/// The remedy on this machine. An image has no setup, no systemd and no ssh, and gets its files from its build.
+pub const fn remedy_on(is_image: bool, trouble: Trouble) -> Remedy {
+    if !is_image {
+        return remedy(trouble);
+    }
+    let (next_step, background) = match trouble {
+        Trouble::Mount => (
+            "`fs list` says why.",
+            "The agent has not been able to mount a file system of the configuration, and keeps trying.",
+        ),
+        Trouble::NodeOffline => (
+            "Boot that node. If its machine is up, see `status` on its console.",
+            "A node joins by itself when it boots. `cluster fences` shows why the node was evicted. If the machine \
+             is gone for good, apply a configuration without it: `config apply --is-off NODE`.",
+        ),
+        Trouble::Score => (
+            "`cluster heuristics` on that node shows the test that fails.",
+            "A node whose heuristics fail cannot use the votes of the quorum disk. Repair its network, or correct the \
+             heuristic with `config apply`.",
+        ),
+        Trouble::ChangePending => (
+            "Run `config status` on each node.",
+            "A new configuration takes effect when all members have accepted it. To replace the change, give a \
+             corrected one with a higher version to `config apply`.",
+        ),
+        Trouble::NotInstalled | Trouble::RebootDue => (
+            "Boot one node after the other from an image with the new configuration.",
+            "An image keeps nothing over a boot, and some settings take effect only at a boot.",
+        ),
+        Trouble::Mismatch => (
+            "Boot all nodes from the same image.",
+            "A node has a different cluster secret, quorate version or cluster name, or a clone of its machine is \
+             running. If there is a clone, switch the clone off.",
+        ),
+        Trouble::ExampleKey => (
+            "Write your own key and signing_key, and build a new image.",
+            "Anybody who can reach the cluster's network can use the published example secret to fence a node.",
+        ),
+        Trouble::HookFailed => (
+            "Fix the hook's program in the image, and run `test-alarm`",
+            "You may have missed an alert. The console has shown the output of the hook.",
+        ),
+        Trouble::NoWatchdog => (
+            "Give the machine a watchdog, or use a board with softdog.",
+            "If the agent hangs, the other nodes fence this machine. But nothing resets the machine, and its \
+             programs keep running.",
+        ),
+        _ => return remedy(trouble),
+    };
+    Remedy { next_step, background, page: "images.md" }
+}
+
+/// The remedy for this kind on an installed system.
 pub const fn remedy(trouble: Trouble) -> Remedy {
     let (next_step, background, page) = match trouble {
         Trouble::DataDisk => (
@@ -390,8 +443,14 @@ mod tests {
 
     #[test]
     fn every_step_fits_a_line_and_every_page_exists() {
-        for trouble in Trouble::ALL {
-            let Remedy { next_step, page, .. } = remedy(*trouble);
+        for (trouble, is_image) in Trouble::ALL.iter().flat_map(|trouble| [(trouble, false), (trouble, true)]) {
+            let Remedy { next_step, background, page } = remedy_on(is_image, *trouble);
+            // An image never has SELinux.
+            let needs_a_system =
+                |text: &str| ["quorate setup", "cluster start", "journalctl"].iter().any(|it| text.contains(it));
+            let is_wrong =
+                is_image && *trouble != Trouble::Selinux && [next_step, background].into_iter().any(needs_a_system);
+            assert!(!is_wrong, "{next_step}");
             assert!(next_step.len() <= 78, "{next_step}");
             assert!(std::path::Path::new("docs/guide").join(page).exists(), "{page}");
             assert_eq!(find(&std::format!("[{}]", trouble.as_str())), Ok(*trouble));

@@ -36,7 +36,7 @@ impl ExplainCommand {
         let mut text = String::new();
         // Writing to a String cannot fail.
         let _ = match chosen {
-            Some(trouble) => remedies::explain(trouble, &mut text),
+            Some(trouble) => remedies::explain(trouble, false, &mut text),
             None => remedies::list(&mut text),
         };
         if self.json {

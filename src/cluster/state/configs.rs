@@ -139,6 +139,11 @@ impl Configs {
         Some(self.removed_by).filter(|config| config.version > self.latest_version(cx))
     }
 
+    /// The cluster's configuration, if members have said that it lacks this node, and this node has a later one.
+    pub fn not_added_by(&self, cx: &Cx) -> Option<ConfigStamp> {
+        (self.removed_by != ConfigStamp::NONE && self.removed_by(cx).is_none()).then_some(self.removed_by)
+    }
+
     /// Records a removal notice. False if it is no news.
     pub fn record_removal(&mut self, config: ConfigStamp) -> bool {
         let is_news = config.version > self.removed_by.version;

@@ -223,6 +223,8 @@ pub enum Waiting {
     Config(ConfigStamp),
     /// An operator: this configuration is active, and this node is not part of it.
     Removed(ConfigStamp),
+    /// An operator: this configuration is active, and only a later one, with which this node has booted, has the node.
+    NotAdded(ConfigStamp),
     /// A data disk does not answer.
     DataDisk {
         /// Its index.

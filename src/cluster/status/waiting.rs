@@ -49,7 +49,8 @@ fn to_join(cx: &Cx, state: &State, policy: &Policy) -> Waiting {
         .map(Waiting::Removed)
         .or_else(|| plan::wanted_config(cx, state).map(Waiting::Config))
         .or_else(|| for_other_config(cx, state))
-        .or_else(|| election::living_coordinator(cx, state, policy).map(Waiting::Coordinator));
+        .or_else(|| election::living_coordinator(cx, state, policy).map(Waiting::Coordinator))
+        .or_else(|| state.configs.not_added_by(cx).map(Waiting::NotAdded));
     if let Some(known) = known {
         return known;
     }

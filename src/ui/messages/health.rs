@@ -7,7 +7,7 @@ use super::plocks::shortage;
 use super::services::some_nodes;
 use super::{Age, Count, Disk, LostSlots, RemoveKey, WithNames};
 use crate::base::limits::FRAME_BYTES_MAX;
-use crate::base::{NodeId, NodeSet};
+use crate::base::{ConfigStamp, NodeId, NodeSet};
 use crate::cluster::status::DiskRole;
 use crate::config::check::EXAMPLE_KEY;
 use crate::health::{Reason, Trouble};
@@ -196,6 +196,11 @@ pub fn advise(snapshot: &Snapshot<'_>, reason: Reason, emit: Emit<'_>) -> fmt::R
         Trouble::StrayCopy | Trouble::Stranded => {
             emit(format_args!("{}. See `service list`", fmt::from_fn(|f| clause(snapshot, reason, f))))
         }
+        Trouble::NodeOffline if let Some((node, config)) = booted_ahead(snapshot, reason) => emit(format_args!(
+            "{} has booted with configuration {config}, and cannot join until the cluster has it. Give it to the \
+             cluster with `config apply`, or boot that node with the present one",
+            snapshot.name(node)
+        )),
         Trouble::Mismatch => {
             agent.mismatches.iter().try_for_each(|it| emit(format_args!("{}", WithNames(snapshot, *it))))
         }
@@ -262,6 +267,13 @@ pub fn advise(snapshot: &Snapshot<'_>, reason: Reason, emit: Emit<'_>) -> fmt::R
         )),
         _ => Ok(()),
     }
+}
+
+/// The only node of a reason, if it is heard and has a later configuration than the cluster, and that configuration.
+fn booted_ahead(snapshot: &Snapshot<'_>, reason: Reason) -> Option<(NodeId, ConfigStamp)> {
+    let node = snapshot.status.nodes.iter().find(|node| reason.nodes() == NodeSet::of(node.id))?;
+    let config = node.other_config.filter(|config| config.version > snapshot.status.config.version)?;
+    Some((node.id, config))
 }
 
 /// The way to make a node boot with the active configuration.

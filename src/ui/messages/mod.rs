@@ -147,6 +147,7 @@ impl Display for WithNames<'_, (NodeId, Mismatch)> {
             write!(f, " ({})", address.ip)?;
         }
         let remedy = match why {
+            Mismatch::Key | Mismatch::Cluster if snapshot.agent.is_init => "Boot all nodes from the same image",
             Mismatch::Key | Mismatch::Cluster => {
                 "Give every node the same file, and reboot the nodes whose file differed: `quorate setup --start \
                  reboot` in a shell on a member does both"

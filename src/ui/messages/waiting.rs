@@ -21,6 +21,7 @@ pub const fn waiting_kind(waiting: &Waiting) -> &'static str {
         Waiting::OtherConfig { .. } => "other-config",
         Waiting::Config(_) => "config",
         Waiting::Removed(_) => "removed",
+        Waiting::NotAdded(_) => "not-added",
         Waiting::QdiskAdoption => "qdisk-adoption",
         Waiting::SlotRefused => "slot-refused",
         Waiting::DataDisk { .. } => "data-disk",
@@ -116,6 +117,17 @@ impl Display for WithNames<'_, Waiting> {
                 f,
                 "a configuration that includes this node: it was removed from the cluster, which runs configuration \
                  {config}. Switch this machine off, or add the node with `quorate config apply` on a member"
+            ),
+            Waiting::NotAdded(config) => write!(
+                f,
+                "the cluster to add this node: it runs configuration {config}, which lacks this node. A boot never \
+                 changes a running cluster, so give this node's configuration to a member with `config apply`"
+            ),
+            Waiting::OtherConfig { node, theirs, ours } if theirs.version < ours.version => write!(
+                f,
+                "the same configuration on all nodes: {} runs version {theirs}, this node {ours}. A boot never \
+                 changes a running cluster, so give this node's configuration to a member with `config apply`",
+                WithNames(snapshot, node)
             ),
             Waiting::OtherConfig { node, theirs, ours } => write!(
                 f,

@@ -54,7 +54,7 @@ pub fn is_negative(query: &Query, snapshot: &Snapshot<'_>) -> bool {
 pub fn query(query: &Query, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     match query {
         Query::Show(topic, form) => render(*topic, *form, snapshot, out),
-        Query::Explain(Some(trouble)) => remedies::explain(*trouble, out),
+        Query::Explain(Some(trouble)) => remedies::explain(*trouble, snapshot.agent.is_init, out),
         Query::Explain(None) => remedies::list(out),
         Query::Metrics => metrics::text(snapshot, out),
         // Lines are not wrapped, so that the text can be copied.

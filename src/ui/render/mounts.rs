@@ -37,7 +37,9 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
 /// `fs list`.
 pub(super) fn list(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     if snapshot.mounts().next().is_none() {
-        return writeln!(out, "This node has no shared file system. `quorate fs create` makes one.");
+        let way =
+            if snapshot.agent.is_init { "An image mounts those of [[mount]]" } else { "`quorate fs create` makes one" };
+        return writeln!(out, "This node has no shared file system. {way}.");
     }
     for (mount, info) in snapshot.mounts() {
         write!(out, "{} ({} on {}): {}", mount.directory, mount.kind, mount.device, state(snapshot, mount, info))?;

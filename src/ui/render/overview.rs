@@ -5,7 +5,7 @@ use core::fmt::{self, Display, Write};
 use super::super::health;
 use super::super::messages::health::{advise, clause};
 use super::super::messages::{Now, WithNames};
-use super::super::remedies::remedy;
+use super::super::remedies::remedy_on;
 use super::super::services::row::{Condition, rows};
 use super::super::snapshot::{MountState, Snapshot};
 use super::super::wrap::{COLUMNS, Wrap};
@@ -104,7 +104,7 @@ fn trouble(snapshot: &Snapshot<'_>, reason: Reason, out: &mut Wrap<'_>) -> fmt::
         return Ok(());
     }
     writeln!(out, "! {}  [{id}{pending}]", fmt::from_fn(|f| clause(snapshot, reason, f)))?;
-    writeln!(out, "  {}", remedy(reason.trouble).next_step)
+    writeln!(out, "  {}", remedy_on(snapshot.agent.is_init, reason.trouble).next_step)
 }
 
 fn table(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
@@ -141,7 +141,7 @@ fn is_heard(snapshot: &Snapshot<'_>, node: &NodeStatus) -> bool {
 fn state(snapshot: &Snapshot<'_>, node: &NodeStatus) -> &'static str {
     let is_own = node.id == snapshot.status.node;
     // Peers do not reply to a node outside the cluster.
-    let is_outside = matches!(snapshot.status.waiting_for, Waiting::Clone | Waiting::Removed(_));
+    let is_outside = matches!(snapshot.status.waiting_for, Waiting::Clone | Waiting::Removed(_) | Waiting::NotAdded(_));
     match (node.member, snapshot.is_seen(node)) {
         _ if summary::has_left(snapshot) && is_own => "left",
         _ if (summary::has_left(snapshot) || is_outside) && !is_own => "unknown",

@@ -7,7 +7,7 @@ use super::super::disk_changes::reboot_reason;
 use super::super::health::{self, alarms, warnings};
 use super::super::json::Json;
 use super::super::messages::{Age, Now, WithNames, phase, qdisk_trouble, stage, waiting_kind};
-use super::super::remedies::remedy;
+use super::super::remedies::remedy_on;
 use super::super::snapshot::{Leaving, Snapshot};
 use super::super::wrap::Wrap;
 use super::{stats, summary};
@@ -25,7 +25,10 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
         writeln!(out, "Waiting for: {}", WithNames(snapshot, status.waiting_for))?;
     }
     if !gone
-        && !matches!(status.waiting_for, Waiting::Startup | Waiting::Clone | Waiting::Removed(_) | Waiting::Network(_))
+        && !matches!(
+            status.waiting_for,
+            Waiting::Startup | Waiting::Clone | Waiting::Removed(_) | Waiting::NotAdded(_) | Waiting::Network(_)
+        )
     {
         unreachable(snapshot, out)?;
     }
@@ -153,7 +156,7 @@ fn health_json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
                 json.text("health", reason.trouble.severity().verdict())?;
                 json.flag("pending", !reason.counts(&snapshot.agent.lasting))?;
                 json.flag("outage", reason.is_outage)?;
-                json.text("next_step", remedy(reason.trouble).next_step)?;
+                json.text("next_step", remedy_on(snapshot.agent.is_init, reason.trouble).next_step)?;
                 json.text("text", clause)
             })
         })

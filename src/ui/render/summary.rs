@@ -93,7 +93,7 @@ pub(super) fn quorum(snapshot: &Snapshot<'_>, f: &mut Formatter<'_>) -> fmt::Res
 fn nodes(snapshot: &Snapshot<'_>, f: &mut Formatter<'_>) -> fmt::Result {
     let status = snapshot.status;
     // Peers do not reply to a node outside the cluster, so it cannot tell whether they are online.
-    if has_left(snapshot) || matches!(status.waiting_for, Waiting::Clone | Waiting::Removed(_)) {
+    if has_left(snapshot) || matches!(status.waiting_for, Waiting::Clone | Waiting::Removed(_) | Waiting::NotAdded(_)) {
         return f.write_str("unknown outside the cluster");
     }
     let online = status.nodes.iter().filter(|node| is_online(snapshot, node)).count();

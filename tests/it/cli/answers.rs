@@ -362,6 +362,7 @@ fn every_reason_to_wait_is_shown() {
         Waiting::QdiskAdoption,
         Waiting::SlotRefused,
         Waiting::Removed(ConfigStamp { version: 8, digest: 0x8765_4321 }),
+        Waiting::NotAdded(ConfigStamp { version: 6, digest: 0x8765_4321 }),
         Waiting::DataDisk { disk: 0 },
         Waiting::TargetRefused { disk: 0, why: TargetRefusal::OtherReservation(7) },
         Waiting::TargetRefused { disk: 0, why: TargetRefusal::NoPreemptAbort },

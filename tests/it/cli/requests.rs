@@ -82,7 +82,7 @@ fn the_answer_carries_the_exit_code() {
     let cluster = cluster();
     let code = |status: &Status, request: &str| {
         let mut text = String::new();
-        with(status, &cluster, |snapshot| answer::answer(request, snapshot, &mut text)).unwrap();
+        scene::in_image(status, &cluster, |snapshot| answer::answer(request, snapshot, &mut text)).unwrap();
         text.lines().next().unwrap().strip_prefix("quorate 2 ").unwrap().parse::<u8>().unwrap()
     };
     assert_eq!(code(&active(), "status json"), Exit::Ok.code());
@@ -160,7 +160,7 @@ fn the_last_member_is_told_that_the_cluster_ends_with_it() {
     let (cluster, mut status) = (cluster(), active());
     status.view.as_mut().unwrap().0.members = set(&[1]);
     status.nodes[0].fence_refused = Some(RequestRefused::Votes { have: 0, need: 1 });
-    with(&status, &cluster, |snapshot| {
+    scene::in_image(&status, &cluster, |snapshot| {
         let answer = |line: &str| {
             let mut answer = String::new();
             answer::answer(line, snapshot, &mut answer).unwrap();
@@ -181,7 +181,7 @@ fn the_last_member_is_told_that_the_cluster_ends_with_it() {
 /// other.
 #[test]
 fn a_pending_request_or_departure_refuses_others() {
-    with(&active(), &cluster(), |snapshot| {
+    scene::in_image(&active(), &cluster(), |snapshot| {
         let answer = |line: &str, request_pending, leaving| {
             let agent = AgentInfo { request_pending, leaving, ..*snapshot.agent };
             let mut answer = String::new();

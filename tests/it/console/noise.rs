@@ -8,7 +8,7 @@ use quorate::ui::query::Query;
 use quorate::ui::{Form, Topic};
 
 use crate::support::samples::Noise;
-use crate::support::scene::{active, blocked, cluster, with};
+use crate::support::scene::{active, blocked, cluster, in_image};
 
 /// Valid words in random order. Every change needs a confirmation, which only a line with `yes` alone gives.
 #[test]
@@ -51,7 +51,7 @@ fn random_commands_change_nothing_and_are_answered() {
         "q",
     ];
     let mut noise = Noise(7);
-    with(&blocked(), &cluster(), |snapshot| {
+    in_image(&blocked(), &cluster(), |snapshot| {
         let mut console = Console::new("my-vm1");
         console.feed(b"terminal length 0\r");
         let mut questions = 0;
@@ -112,7 +112,7 @@ fn a_locked_console_executes_no_command() {
 #[test]
 fn random_bytes_change_nothing() {
     let mut noise = Noise(11);
-    with(&active(), &cluster(), |snapshot| {
+    in_image(&active(), &cluster(), |snapshot| {
         let mut console = Console::new("my-vm1");
         for now_ms in 0..100_000 {
             let byte = noise.below(256) as u8;

@@ -316,6 +316,13 @@ pub fn with<T>(status: &Status, cluster: &Cluster, run: impl FnOnce(&Snapshot<'_
     with_heuristics(status, cluster, &tracker, &traces, run)
 }
 
+/// As `with`, for an agent that is PID 1.
+pub fn in_image<T>(status: &Status, cluster: &Cluster, run: impl FnOnce(&Snapshot<'_>) -> T) -> T {
+    with(status, cluster, |snapshot| {
+        run(&Snapshot { agent: &AgentInfo { is_init: true, ..*snapshot.agent }, ..*snapshot })
+    })
+}
+
 pub fn with_heuristics<T>(
     status: &Status,
     cluster: &Cluster,
@@ -383,7 +390,7 @@ pub fn with_plocks<T>(
         disks: &[],
         old_key: quorate::base::NodeSet::EMPTY,
         mismatches: &[],
-        is_init: true,
+        is_init: false,
         in_kernel_domain: false,
         root_disk_is_in_trouble: false,
         gaps: Default::default(),

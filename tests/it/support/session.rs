@@ -6,7 +6,7 @@ use quorate::ui::Snapshot;
 use quorate::ui::console::Console;
 use quorate::ui::query::Query;
 
-use crate::support::scene::{active, cluster, with};
+use crate::support::scene::{active, cluster, in_image};
 use crate::support::text::golden;
 
 /// A terminal that keeps all rows and supports the control sequences of the console.
@@ -148,5 +148,5 @@ impl<'a> Session<'a> {
 }
 
 pub fn in_session(run: impl FnOnce(&mut Session<'_>)) {
-    with(&active(), &cluster(), |snapshot| run(&mut Session::new(snapshot)));
+    in_image(&active(), &cluster(), |snapshot| run(&mut Session::new(snapshot)));
 }

@@ -120,6 +120,7 @@ impl Names {
             Waiting::SlotRefused => "access to its slot on the quorum disk".into(),
             Waiting::Config(config) => format!("configuration {}", config.version),
             Waiting::Removed(config) => format!("a configuration after {} that has it", config.version),
+            Waiting::NotAdded(config) => format!("the cluster to leave configuration {}", config.version),
             Waiting::DataDisk { .. } => "the data disk to answer".into(),
             Waiting::TargetRefused { why, .. } => format!("another data disk: {}", refusal(why)),
             Waiting::ForeignKey { .. } => "the removal of another cluster's key".into(),
