@@ -6,3 +6,4 @@ mod login;
 mod noise;
 mod password;
 mod terminal;
+mod transfer;

@@ -59,6 +59,7 @@ const IN_VMS: &[(&str, Tier, &str)] = &[
     ("vm::gfs2", Subject, "gfs2 --rounds 3 --minutes 5"),
     ("vm::multipath", Subject, "multipath --rounds 2"),
     ("vm::multipath-same-lun", Subject, "multipath-same-lun --rounds 2"),
+    ("vm::appliance", Subject, "appliance"),
     ("vm::uefi", Subject, "uefi"),
     ("vm::release-image", Subject, "release-image"),
     ("vm::debian", Subject, "debian --suite bookworm"),

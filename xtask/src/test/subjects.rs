@@ -86,8 +86,9 @@ pub const SUBJECTS: &[Subject] = &[
     },
     Subject {
         name: "images",
-        paths: "boards/ xtask/src/image/ xtask/src/release src/agent/init tests/system/src/vm/uefi",
-        tests: "release vm::uefi vm::release-image",
+        paths: "boards/ xtask/src/image/ xtask/src/release src/agent/init src/agent/operator/system_shell \
+                src/agent/workload/recovery src/ui/console/ tests/system/src/vm/uefi tests/system/src/vm/appliance",
+        tests: "release vm::uefi vm::release-image vm::appliance",
     },
     Subject {
         name: "agent",

@@ -13,7 +13,7 @@ pub mod node;
 pub mod qemu;
 mod qmp;
 pub mod relay;
-mod router;
+pub mod router;
 pub mod shell;
 pub mod switch;
 pub mod target;

@@ -1,6 +1,7 @@
 //! Scenarios in VMs on real targets.
 
 mod acceptance;
+mod appliance;
 mod check_disk;
 mod client;
 mod debian;
@@ -132,6 +133,12 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "a GFS2 on two paths under Debian",
         trials: Vec::new,
         run: multipath::installed::run,
+    },
+    Scenario {
+        name: "appliance",
+        what: "images get a shell, a third node and a journal through their consoles",
+        trials: Vec::new,
+        run: appliance::run,
     },
     Scenario { name: "input", what: "unsuitable targets, disks and configurations", trials: Vec::new, run: input::run },
     Scenario {
