@@ -324,10 +324,10 @@ mod tests {
         for line in LINES {
             assert_eq!(parse(line).map(|request| request.to_string()).as_deref(), Some(line));
         }
+        assert!(matches!(parse("config apply"), Some(Request::Apply(command)) if command.is_pasted()));
         for line in [
             "fence",
             "fence 3 4",
-            "config apply",
             "config apply a b",
             "config apply a --is-off",
             "config status",
