@@ -176,12 +176,14 @@ mod tests {
     /// A pattern for a file or a function that was renamed would select nothing, and nothing would be missed.
     #[test]
     fn the_plan_names_code_that_exists() {
+        const WORDS_OF_A_CHANGE: [&str; 6] = ["replace", "match", "guard", "with", "false", "in"];
         for pattern in read_plan().unwrap().group.iter().flat_map(|group| &group.only) {
             let (file, names) = pattern.split_once(':').unwrap_or((pattern, ""));
             let source = fs::read_to_string(paths::workspace().join("src").join(file)).unwrap();
             let functions: Vec<&str> = source.split("fn ").filter_map(|rest| rest.split(['(', '<']).next()).collect();
             let words = names.split(|c: char| !c.is_ascii_alphabetic() && c != '_');
-            for name in words.filter(|word| word.len() > 1 && word.starts_with(char::is_lowercase)) {
+            let names = words.filter(|word| word.len() > 1 && word.starts_with(char::is_lowercase));
+            for name in names.filter(|word| !WORDS_OF_A_CHANGE.contains(word)) {
                 assert!(functions.iter().any(|function| function.contains(name)), "{PLAN}: {file} has no {name}");
             }
         }
