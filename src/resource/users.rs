@@ -5,6 +5,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{AtFlags, CWD, FileType, StatxFlags, statx};
 use rustix::io::Errno;
 use rustix::process::{
     Pid, PidfdFlags, PidfdGetfdFlags, Signal, getpid, getppid, kill_process, pidfd_getfd, pidfd_open,
@@ -90,23 +91,21 @@ impl Process {
         files.iter().any(|file| has("Uid:", 0) || is_of(file))
     }
 
-    /// The `major:minor` of the block device that this descriptor has open for writing.
+    /// The `major:minor` of the block device that this descriptor has open for writing. A copy of the descriptor is
+    /// no way to it: the kernel gives none once the first thread has ended, though others may wait for their writes.
     fn written_by(&self, file: &fs::DirEntry) -> Option<String> {
         // The link has the permissions of the open file. Only links into /dev are followed, since other paths may hang.
-        let written = |link: &Path| {
-            fs::read_link(link).ok().filter(|target| target.starts_with("/dev"))?;
-            fs::symlink_metadata(link).ok().filter(|link| !link.permissions().readonly())?;
-            device::number(link)
-        };
-        let number = written(&file.path())?;
-        // Rule S9: a user can swap the descriptor between these questions, but not a copy of it.
-        match self.copy(file) {
-            Ok(copy) => written(Path::new(&mount_point::path_of(&copy))),
-            Err(Errno::BADF) => None,
-            // The kernel also gives this for a process that is still ending, and waits for its writes.
-            Err(Errno::SRCH) => written(&file.path()),
-            Err(_) => Some(number),
+        let link = file.path();
+        fs::read_link(&link).ok().filter(|target| target.starts_with("/dev"))?;
+        fs::symlink_metadata(&link).ok().filter(|link| !link.permissions().readonly())?;
+        let node = statx(CWD, &link, AtFlags::empty(), StatxFlags::TYPE | StatxFlags::INO | StatxFlags::MNT_ID).ok()?;
+        if FileType::from_raw_mode(node.stx_mode.into()) != FileType::BlockDevice {
+            return None;
         }
+        // Rule S9: a user can swap the descriptor between these questions, but not within this answer.
+        let info = read(&self.1.join("fdinfo").join(file.file_name()));
+        writes_to(&info, node.stx_mnt_id, node.stx_ino)
+            .then(|| format!("{}:{}", node.stx_rdev_major, node.stx_rdev_minor))
     }
 
     /// A copy of one of its descriptors.
@@ -125,6 +124,17 @@ impl Process {
         let bound = sys::bound_file(self.copy(file).ok()?.as_fd())?;
         fs::read_link(mount_point::path_of(&bound)).ok()
     }
+}
+
+/// True if this text of /proc/PID/fdinfo describes that file, open for writing.
+fn writes_to(info: &str, mount_id: u64, inode: u64) -> bool {
+    let number = |name: &str, radix: u32| {
+        let text = info.lines().find_map(|line| line.strip_prefix(name))?;
+        u64::from_str_radix(text.trim(), radix).ok()
+    };
+    let writes = number("flags:", 8).is_some_and(|flags| flags & (libc::O_WRONLY | libc::O_RDWR) as u64 != 0);
+    // Linux shows the inode since 5.14.
+    writes && number("ino:", 10).is_none_or(|shown| shown == inode && number("mnt_id:", 10) == Some(mount_id))
 }
 
 fn read(path: &Path) -> String {
@@ -226,4 +236,23 @@ pub fn describe_remaining(number: &str, directory: &str) -> String {
     // With a limit of 0, this lists only the mounts inside.
     let found = mount::users(directory, 0).pop().or(user).or_else(namespace);
     found.unwrap_or_else(|| "the kernel, a hidden mount namespace, or a process that has outlasted `umount -l`".into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn s9_a_descriptor_that_was_swapped_is_no_writer() {
+        for (info, want) in [
+            ("pos:\t0\nflags:\t0100002\nmnt_id:\t25\nino:\t90\n", true),
+            ("pos:\t0\nflags:\t0140001\nmnt_id:\t25\n", true),
+            ("pos:\t0\nflags:\t010000000\nmnt_id:\t25\nino:\t90\n", false),
+            ("pos:\t0\nflags:\t0100002\nmnt_id:\t25\nino:\t4\n", false),
+            ("pos:\t0\nflags:\t0100002\nmnt_id:\t31\nino:\t90\n", false),
+            ("", false),
+        ] {
+            assert_eq!(writes_to(info, 25, 90), want, "{info}");
+        }
+    }
 }
