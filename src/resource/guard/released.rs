@@ -21,7 +21,7 @@ impl Released<'_> {
 
     /// `source`: the digest of the source that has the device. The record is empty, so a full /run has room for it.
     pub fn note(&self, source: u32, device: &Device) {
-        // Without the record, the device is still found by its name.
+        // This fails only if /run has no inode left, and then the guard cannot record its flag either.
         let _ = File::create(self.directory.join(format!("{}{source}-{}", self.prefix, device.tag())));
     }
 

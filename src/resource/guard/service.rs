@@ -181,7 +181,11 @@ impl Work<'_> {
         let (table, digest) = (&self.guards.table, digest(source));
         let mut verdicts = Vec::new();
         for device in found.devices.iter().filter(|device| !self.is_in_use_by_another(source, device)) {
-            verdicts.push(table.entry(device).raise(digest, self.wishes.phase.claims));
+            let verdict = verdicts.push_mut(table.entry(device).raise(digest, self.wishes.phase.claims));
+            // Rule X4: a round may set the flag between the unmount and the restore of a mount that was only found.
+            if matches!(verdict, Verdict::Held(_)) {
+                self.released().note(digest, device);
+            }
         }
         for entry in table.entries().iter().filter(|entry| entry.source() == Some(digest)) {
             if found.devices.iter().any(|device| device.id == entry.device.id) {
