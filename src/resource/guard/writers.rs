@@ -29,8 +29,9 @@ pub fn end_last_writes(paths: &[PathBuf]) -> Option<Verdict> {
     let mut doubtful = users::writers_of(paths).filter(|writer| !comes_to_rest(writer)).peekable();
     if let Some(first) = doubtful.peek() {
         let name = users::name(first.pid);
-        let verdict = Verdict::Killed(format!("killed {name}, which was still writing to {}", first.device.display()));
-        // It keeps its descriptors until the kernel has waited for its writes. The stop asks again.
+        let verdict = Verdict::Killed(format!("killed {name}, which could still write to {}", first.device.display()));
+        // It keeps its descriptors until its writes have returned, and the stop asks again. Those of an io_uring
+        // outlast it, and only the drain waits for them.
         doubtful.filter(|writer| writer.pid != Pid::INIT).for_each(|writer| _ = kill_process(writer.pid, Signal::KILL));
         return Some(verdict);
     }

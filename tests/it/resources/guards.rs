@@ -754,7 +754,7 @@ fn x4_a_stop_kills_only_a_program_that_may_still_write() {
         let [idle, others @ ..] = &mut writers;
         others.iter_mut().for_each(|other| wait_until("it is killed", || other.0.try_wait().unwrap().is_some()));
         assert_eq!(idle.0.try_wait().unwrap(), None);
-        node.wait_says("events", "(perl), which was still writing to");
+        node.wait_says("events", "(perl), which could still write to");
     });
 }
 
