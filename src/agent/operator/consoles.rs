@@ -156,6 +156,8 @@ impl Consoles {
     /// Transfers input and output as far as possible without blocking, and answers complete commands.
     pub fn serve(&mut self, now_ms: u64, answer: &mut dyn FnMut(&mut Console, Query)) {
         for Shell { port, serial, console, .. } in &mut self.shells {
+            // One that is left from the last turn was refused, and must not pass for another console's.
+            console.take_paste(|_| ());
             let inside = !console.is_locked();
             let Ok(()) = console.pump(now_ms, serial, |console, query| answer(console, query));
             if inside && console.is_locked() {

@@ -17,17 +17,20 @@ const TEXT_BYTES_MAX: usize = BLOB_BYTES_MAX.div_ceil(3) * 4;
 
 const INVITATION: &str = "Paste the output of `base64 COMPILED-FILE`; it is not shown. Then type a full stop and \
                           Enter. Ctrl-C cancels.";
-const DAMAGED: &str = "The text is incomplete or damaged (wrong checksum); nothing was done. Paste it again.";
+const DAMAGED: &str = "The text is incomplete or damaged (wrong checksum); nothing was done.";
 const NOT_BASE64: &str = "That is not Base64; nothing was done. Run `quorate config compile FILE.toml -o \
-                          COMPILED-FILE` and `base64 COMPILED-FILE`, and paste the output.";
+                          COMPILED-FILE` and `base64 COMPILED-FILE`.";
+const AGAIN: &str = "Paste again, or cancel with Ctrl-C.";
 
 /// The text that is being pasted, and then the configuration that it stands for.
 #[derive(Default)]
 pub(super) struct Paste {
     /// Has no capacity on a console that takes no paste.
     bytes: Vec<u8>,
-    /// The last key but for blanks was a full stop.
+    /// Enter would end the text.
     may_end: bool,
+    /// The line has more than blanks.
+    has_text_in_line: bool,
     is_base64: bool,
     /// The operator has said `yes` to it.
     pub(super) is_confirmed: bool,
@@ -41,11 +44,13 @@ impl Paste {
     pub(super) fn wipe(&mut self) {
         self.bytes.fill(0);
         core::hint::black_box(&mut self.bytes).clear();
-        (self.may_end, self.is_base64, self.is_confirmed) = (false, true, false);
+        (self.may_end, self.has_text_in_line, self.is_base64, self.is_confirmed) = (false, false, true, false);
     }
 
     fn push(&mut self, byte: u8) {
-        self.may_end = byte == b'.';
+        // The comments of a TOML file that was pasted by mistake end in full stops too.
+        self.may_end = byte == b'.' && (self.is_base64 || !self.has_text_in_line);
+        self.has_text_in_line = true;
         self.is_base64 &= byte.is_ascii_alphanumeric() || b"+/=.".contains(&byte);
         // A text that is cut off fails its checksum.
         if byte != b'.' && self.bytes.len() < TEXT_BYTES_MAX {
@@ -93,6 +98,7 @@ impl Console {
     pub(super) fn paste_key(&mut self, command: ApplyCommand, key: Key) -> Option<Query> {
         match key {
             Key::Enter if self.paste.may_end => return self.end_paste(command),
+            Key::Enter => self.paste.has_text_in_line = false,
             Key::Close => return self.end_paste(command),
             Key::Char(b' ') => {}
             Key::Char(byte) => self.paste.push(byte),
@@ -108,18 +114,20 @@ impl Console {
     }
 
     fn end_paste(&mut self, command: ApplyCommand) -> Option<Query> {
-        self.mode = Mode::Command;
         let _ = self.output.write_str("\n");
         let mut text = Wrap::new(&mut self.output, 0);
         let _ = match self.paste.decode() {
             Ok(version) => {
                 let _ = writeln!(text, "Received configuration {version}; its checksum is correct.");
+                self.mode = Mode::Command;
                 return Some(Query::May(Request::Apply(command)));
             }
             Err(_) if !self.paste.is_base64 => writeln!(text, "{NOT_BASE64}"),
             Err(BlobError::Short | BlobError::Crc) => writeln!(text, "{DAMAGED}"),
             Err(why) => writeln!(text, "Nothing was done: {why}."),
         };
+        // The prompt for commands would show the rest of this text, or the next attempt.
+        let _ = writeln!(text, "{AGAIN}");
         self.paste.wipe();
         self.prompt();
         None

@@ -96,6 +96,17 @@ fn a_paste_that_is_damaged_or_given_up_applies_nothing() {
 }
 
 #[test]
+fn no_secret_is_shown_after_a_paste_has_failed() {
+    let (bytes, text) = compiled();
+    let mut console = serial_console();
+    let (shown, _) = type_in(&mut console, "config apply\r# Two nodes.\r[cluster]\rkey = \"5ec2e7\"\r.\r");
+    assert!(shown.matches("not Base64").count() == 1 && !shown.contains("5ec2e7"), "{shown}");
+    let (shown, _) = type_in(&mut console, &format!("{}\x04{}.\r{text}.\ryes\r", &text[..8], &text[8..]));
+    assert!(!shown.contains(&text[8..24]), "{shown}");
+    assert_eq!(pasted(&mut console), Some(bytes));
+}
+
+#[test]
 fn the_shell_needs_an_offer_and_a_login_and_ends_with_a_logout() {
     let mut console = Console::new("my-vm1");
     assert!(type_in(&mut console, "shell\r").0.contains("has no shell") && !console.is_in_shell());

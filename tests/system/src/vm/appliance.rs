@@ -92,7 +92,7 @@ fn add_a_node(story: &mut Story, lab: &Lab, next: &Config) -> Result<()> {
         let text = process::text(Command::new("base64").arg(&compiled))?;
         let (node, first_line) = (lab.node(1)?, text.lines().next().unwrap_or_default());
         node.ask(&format!("config apply\n{}\n.", &text[..text.len() / 2]), "wrong checksum", ANSWER_WITHIN)?;
-        story.saw(node.ask(&format!("config apply\n{text}.\nyes"), "Checking the configuration", ANSWER_WITHIN)?);
+        story.saw(node.ask(&format!("{text}.\nyes"), "Checking the configuration", ANSWER_WITHIN)?);
         says(lab, 1, "status", "5 of 5 votes")?;
         ensure!(!lab.log_since(1, 0)?.contains(first_line), "the console has shown the cluster secret");
         Ok(())
