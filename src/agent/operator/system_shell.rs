@@ -1,4 +1,4 @@
-//! The shell of an image, on a pseudo terminal. The agent keeps the serial line, so a logout ends the shell, and no
+//! The shell of an image, on a pseudo terminal. The agent keeps the serial line, so a logout locks the shell, and no
 //! program can take the console away.
 
 use std::io;
@@ -44,7 +44,8 @@ impl SystemShell {
         let theirs = ioctl_tiocgptpeer(&terminal, flags)?;
         let mut command = gate::this_binary("child");
         command.args(["--", "shell"]).stdin(theirs.try_clone()?).stdout(theirs.try_clone()?).stderr(theirs);
-        let process = pidfd_open(Pid::from_child(&command.spawn()?), PidfdFlags::empty())?;
+        let child = process::spawn_with_priority(&mut command)?;
+        let process = pidfd_open(Pid::from_child(&child), PidfdFlags::empty())?;
         Ok(SystemShell { terminal, process, is_hung_up: false })
     }
 
