@@ -32,8 +32,10 @@ struct Shell {
 impl Shell {
     /// Starts, serves and ends the system shell, as the console wants it.
     fn follow_console(&mut self) {
-        if !self.console.is_in_shell() {
+        if !self.console.has_shell() {
             self.system_shell = None;
+        }
+        if !self.console.is_in_shell() {
             return;
         }
         if self.system_shell.is_none() {
@@ -49,7 +51,8 @@ impl Shell {
 
     fn descriptors(&self) -> impl Iterator<Item = PollFd<'_>> {
         // A console with output is served again after a time.
-        let system_shell = if self.console.pending().is_empty() { self.system_shell.as_ref() } else { None };
+        let is_ready = self.console.is_in_shell() && self.console.pending().is_empty();
+        let system_shell = if is_ready { self.system_shell.as_ref() } else { None };
         self.serial.input().into_iter().chain(system_shell.into_iter().flat_map(SystemShell::descriptors))
     }
 }

@@ -20,6 +20,11 @@ impl Console {
         self.mode == Mode::Shell
     }
 
+    /// True from `shell` until [`Console::end_shell`]. A logout must not cut off a program such as fsck.
+    pub fn has_shell(&self) -> bool {
+        self.has_shell
+    }
+
     /// Takes the bytes that were typed for the shell.
     pub fn take_shell_input(&mut self) -> heapless::Vec<u8, INPUT_BYTES> {
         self.for_shell.as_deref_mut().map(core::mem::take).unwrap_or_default()
@@ -33,6 +38,7 @@ impl Console {
     /// Returns to the console's own commands.
     pub fn end_shell(&mut self) {
         self.mode = Mode::Command;
+        self.has_shell = false;
         self.take_shell_input();
         self.prompt();
     }
@@ -40,7 +46,9 @@ impl Console {
     pub(super) fn begin_shell(&mut self) {
         let mut text = Wrap::new(&mut self.output, 0);
         if self.for_shell.is_some() {
-            let _ = writeln!(text, "This is a root shell. `exit` returns to the console.");
+            let state = if self.has_shell { "The last root shell is still running" } else { "This is a root shell" };
+            let _ = writeln!(text, "{state}. `exit` returns to the console.");
+            self.has_shell = true;
             self.mode = Mode::Shell;
             return;
         }

@@ -62,6 +62,7 @@ pub struct Console {
     paste: Paste,
     /// The keys that the system shell has not got yet; `None` if no shell is offered.
     for_shell: Option<Box<Vec<u8, INPUT_BYTES>>>,
+    has_shell: bool,
     terminal_lines: u16,
     ansi: bool,
     /// `None`: no password is needed.
@@ -111,6 +112,7 @@ impl Console {
             mode: Mode::Command,
             paste: Paste::default(),
             for_shell: None,
+            has_shell: false,
             terminal_lines: TERMINAL_LINES,
             ansi: true,
             login: None,

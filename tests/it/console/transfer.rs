@@ -107,7 +107,7 @@ fn no_secret_is_shown_after_a_paste_has_failed() {
 }
 
 #[test]
-fn the_shell_needs_an_offer_and_a_login_and_ends_with_a_logout() {
+fn the_shell_needs_an_offer_and_a_login_and_outlasts_a_logout() {
     let mut console = Console::new("my-vm1");
     assert!(type_in(&mut console, "shell\r").0.contains("has no shell") && !console.is_in_shell());
     console.offer_shell();
@@ -124,4 +124,11 @@ fn the_shell_needs_an_offer_and_a_login_and_ends_with_a_logout() {
     assert!(console.is_in_shell(), "a key in the shell does not count");
     console.tick(110_000);
     assert!(console.is_locked() && !console.is_in_shell() && console.take_shell_input().is_empty());
+    assert!(console.has_shell(), "the logout has cut an fsck off");
+    type_in(&mut console, "password\r");
+    assert!(console.take_password(&mut Default::default()));
+    console.judge(true);
+    assert!(type_in(&mut console, "shell\r").0.contains("still running") && console.is_in_shell());
+    console.end_shell();
+    assert!(!console.has_shell());
 }
