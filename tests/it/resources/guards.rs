@@ -776,7 +776,8 @@ fn x5_a_writer_is_found_without_its_rights_and_without_its_first_thread() {
         let node = Node::standby();
         let first_thread_ends =
             "use threads; async { sleep 1 until `ps -o s= $$` =~ /Z/; mkdir '/run/begun'; sleep }; syscall(60, 0)";
-        let drops_rights = "use POSIX; chmod 0777, '/run'; setgid(65534); $) = '65534 65534'; setuid(65534); mkdir '/run/begun'; sleep";
+        let drops_rights = "use POSIX; chmod 0777, '/run'; setgid(65534); $) = '65534 65534'; setuid(65534); \
+                            mkdir '/run/begun'; sleep";
         for perl in [first_thread_ends, drops_rights] {
             sh("rm -rf /run/begun");
             let program = writer(perl);
