@@ -315,6 +315,24 @@ pub fn io_best_effort() -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
+/// Gives the deepest pages of the main thread's stack back, which only the construction of large values has used.
+/// The pages that the loop can reach stay resident. Linux can do this to locked memory since 5.18.
+pub fn release_deep_stack() {
+    const KEPT_BYTES: usize = 1 << 20;
+    const RELEASED_BYTES: usize = 4 << 20;
+    const PAGE_BYTES_MAX: usize = 64 << 10;
+    if rustix::thread::gettid() != rustix::process::getpid() {
+        return;
+    }
+    let local = 0u8;
+    let frame = (&raw const local).addr().next_multiple_of(PAGE_BYTES_MAX);
+    let deepest = std::ptr::without_provenance_mut(frame - KEPT_BYTES - RELEASED_BYTES);
+    // JUSTIFICATION: a page of the stack stays resident once it has been used, and madvise(2) is unsafe in rustix.
+    // SAFETY: the range is far below the deepest live frame, and within the 128 MiB that the kernel keeps free of
+    // other mappings for the main thread's stack. A part that is not mapped only makes the call return an error.
+    let _ = unsafe { rustix::mm::madvise(deepest, RELEASED_BYTES, rustix::mm::Advice::LinuxDontneedLocked) };
+}
+
 /// Switches the calling thread to the default policy.
 pub fn sched_normal() -> io::Result<()> {
     set_scheduler(libc::SCHED_OTHER, 0)

@@ -6,7 +6,7 @@
 use crate::api::Exit;
 use crate::drv::arena::{CHUNK_BYTES, Usage};
 use crate::drv::os::reset;
-use crate::drv::sys::Arena;
+use crate::drv::sys::{self, Arena};
 
 /// Size of the arena: 8 MiB in chunks. Unused pages cost no memory. A node reserves about 3 MiB, and 4 KiB more for
 /// each path of a multipath device. The C library needs 32 KiB for each directory being read, which several threads may
@@ -25,6 +25,7 @@ pub fn confine() {
 /// Marks the end of start-up.
 pub fn seal() {
     HEAP.seal();
+    sys::release_deep_stack();
 }
 
 /// The current usage, for the status.
