@@ -54,9 +54,13 @@ pub fn load_modules(dir: &str, emit: &mut dyn FnMut(std::fmt::Arguments<'_>)) ->
             Err(_) => again.push(path),
         }
     }
+    let mut lacks_hardware = false;
     for path in again {
         match load_module(&path) {
             Ok(()) => loaded += 1,
+            // An image for several hypervisors has a bus that this machine lacks, and drivers that need its symbols.
+            Err(error) if error.raw_os_error() == Some(libc::ENODEV) => lacks_hardware = true,
+            Err(error) if lacks_hardware && error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => emit(format_args!("module {}: {}", path.display(), module_error(&error))),
         }
     }
@@ -80,7 +84,6 @@ fn module_error(error: &io::Error) -> String {
     match error.raw_os_error().map(rustix::io::Errno::from_raw_os_error) {
         Some(rustix::io::Errno::NOENT) => "missing symbol; a module it depends on is not in the image".into(),
         Some(rustix::io::Errno::NOEXEC) => "built for another kernel".into(),
-        Some(rustix::io::Errno::NODEV) => "no such device in this machine".into(),
         _ => error.to_string(),
     }
 }
