@@ -13,6 +13,7 @@
 //! | L2 | [`cluster`] | the core: decides on membership, votes and fencing, without side effects |
 //! | L2 | [`health`] | the list of all that is wrong |
 //! | L2 | [`heuristics`] | the score of a node's heuristics |
+//! | L2 | [`trial`] | the trials of `quorate cluster test`, and their verdicts |
 //! | L3 | `drv` | access to files, sockets, SCSI devices and the kernel |
 //! | L3 | `api` | all that a program may rely on: exit codes, the agent's socket, typed replies |
 //! | L4 | `ui` | consoles, queries, and the text and JSON that answer them |
@@ -41,6 +42,7 @@ pub mod heuristics;
 #[cfg(feature = "agent")]
 pub mod resource;
 pub mod scsi;
+pub mod trial;
 #[cfg(feature = "agent")]
 pub mod ui;
 pub mod wire;

@@ -98,3 +98,14 @@ pub struct Rhcs {
     /// The exit code of that tool.
     pub code: u8,
 }
+
+/// What `quorate cluster test` needs of the agent.
+#[derive(Clone, Copy, Deserialize)]
+pub struct TestFacts {
+    /// The key of its datagrams.
+    pub key: [u8; 32],
+    /// The agent is the init of its machine.
+    pub is_image: bool,
+    /// How often the agent has found a data disk without its keys or its reservation.
+    pub lost_reservations: u64,
+}

@@ -83,6 +83,8 @@ impl Report for Status {
 #[derive(Debug, Clone, Deserialize)]
 pub struct Mount {
     pub directory: String,
+    #[serde(default, rename = "type")]
+    pub kind: String,
     pub state: String,
 }
 
@@ -139,6 +141,8 @@ pub struct Node {
     pub member: bool,
     #[serde(default)]
     pub victim: bool,
+    pub incarnation: Option<u32>,
+    pub version: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -290,4 +294,23 @@ impl Report for Keys {
 pub struct DataDisk {
     pub device: String,
     pub role: String,
+    pub abort: Option<bool>,
+    pub persist: Option<bool>,
+    pub queued_writes_ms: Option<u32>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub struct Fences {
+    pub fences: Vec<Fence>,
+}
+
+impl Report for Fences {
+    const COMMAND: &'static str = "fences";
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub struct Fence {
+    pub node: u8,
+    pub why: String,
+    pub ms_ago: u64,
 }

@@ -8,7 +8,7 @@ use argh::{ArgsInfo, FromArgs};
 use super::disk::check_disk::initiator;
 use super::disk::pr;
 use super::term::finish;
-use super::{fstab, setup};
+use super::{cluster_test, fstab, setup};
 use crate::api::report::{Nodes, Services};
 use crate::api::{Client, Exit, Failure, socket};
 use crate::base::ClusterId;
@@ -29,7 +29,8 @@ pub struct ChildCommand {
     #[argh(option)]
     pub agent: Option<u32>,
     /// task: `mount` DEVICE DIRECTORY TYPE OPTIONS or `umount` DIRECTORY, which report progress in binary on standard
-    /// output; `run` PROGRAM ARGUMENT...; `shell`, for the console of an image;
+    /// output; `run` PROGRAM ARGUMENT...; `shell` and `cluster test`, for the console of an image; `witness`, for that
+    /// test;
     /// `resource`, which gets an operation from the agent; `on-data-disks` DEVICE,
     /// which succeeds if fencing covers the device; `has-no-keys` DEVICE, which exits with 1 if the disk has
     /// registrations; `names` nodes or services, for the shells' completion; `guard-units` CONFIG DIRECTORY and
@@ -67,7 +68,11 @@ impl ChildCommand {
                 eprintln!("cannot start the program: {}", program::become_program(program, arguments));
                 return Exit::No;
             }
-            ["shell"] => return exit_of("start the shell", Err(program::become_shell(boot::SHELL))),
+            ["shell"] => return exit_of("start the shell", Err(program::become_session(boot::SHELL, "-sh", &[]))),
+            ["cluster", "test", ..] => {
+                return exit_of("start the test", Err(program::become_session("/proc/self/exe", "quorate", &args)));
+            }
+            ["witness"] => return cluster_test::witness::serve(),
             ["on-data-disks", device] => return finish("quorate", on_data_disks(device)),
             ["names", kind] => return finish("quorate", names(kind)),
             ["guard-units", file, units] => return finish("quorate", guard_units(file, units)),

@@ -30,7 +30,7 @@ Manage
   service    list, start, stop, restart, move, freeze, thaw, repair
   fs         list, create, grow, check, locks
   disk       list, test, add, remove
-  cluster    start, stop, restart, upgrade, new-secret, destroy
+  cluster    start, stop, restart, upgrade, test, new-secret, destroy
   config     show, check, diff, import
 Diagnose
   events     Show what has happened recently

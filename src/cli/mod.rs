@@ -15,6 +15,7 @@ macro_rules! eprintln {
 }
 
 pub(crate) mod child;
+mod cluster_test;
 pub mod command;
 pub mod config;
 pub mod control;

@@ -2,6 +2,7 @@
 
 use argh::{ArgsInfo, FromArgs};
 
+use super::cluster_test::TestCluster;
 use super::control::membership::{ExpectPauseCommand, FenceCommand, GiveUpCommand, LeaveCommand};
 use super::control::overrides::{AdmitCommand, ConfirmOffCommand, ReplaceSlotCommand};
 use super::control::service::{DrainCommand, UndrainCommand};
@@ -93,13 +94,14 @@ noun!(
     ClusterCommand,
     ClusterVerb,
     "cluster",
-    "Start, stop, restart, upgrade or destroy the whole cluster.",
+    "Start, stop, restart, upgrade, test or destroy the whole cluster.",
     Start(StartCluster),
     Stop(StopCluster),
     Restart(RestartCluster),
     Reboot(RebootCluster),
     Upgrade(UpgradeCluster),
     NewSecret(NewSecret),
+    Test(TestCluster),
     Destroy(DestroyCluster),
     Fences(FencesCommand),
     View(ViewCommand),

@@ -17,6 +17,7 @@ use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous, munmap};
 use super::arena::{ALIGN_BYTES_MAX, Book, CHUNK_BYTES, Usage};
 
 pub(crate) mod dm;
+pub(crate) mod extent;
 #[cfg(all(panic = "abort", target_feature = "crt-static"))]
 mod malloc;
 pub(crate) mod nvme;

@@ -26,6 +26,22 @@ const PASSES_MAX: usize = 8;
 /// A cgroup, by its directory. One that does not exist is empty.
 pub struct Cgroup(PathBuf);
 
+/// A process that stands still.
+pub struct Frozen {
+    home: Cgroup,
+    cgroup: Cgroup,
+    pid: u32,
+}
+
+impl Drop for Frozen {
+    fn drop(&mut self) {
+        // Either of the two thaws it.
+        let _ = fs::write(self.home.0.join("cgroup.procs"), self.pid.to_string());
+        let _ = fs::write(self.cgroup.0.join("cgroup.freeze"), "0");
+        self.cgroup.remove();
+    }
+}
+
 impl Cgroup {
     /// The cgroup with this path, as /proc/PID/cgroup and systemd give it. `None` if no hierarchy is mounted.
     pub fn at(path: &str) -> Option<Cgroup> {
@@ -60,6 +76,17 @@ impl Cgroup {
             let _ = (fs::create_dir_all(LINKS), fs::remove_file(&link), symlink(&cgroup.0, &link));
         }
         Ok(Visit { home, cgroup })
+    }
+
+    /// Stops the parent process, which is in this process's cgroup, until the result is dropped. Unlike SIGSTOP, this
+    /// works on PID 1.
+    pub fn freeze_parent() -> io::Result<Frozen> {
+        let home = Cgroup::of_this_process().ok_or_else(|| io::Error::other("cgroup2 is not mounted"))?;
+        let frozen = Frozen { cgroup: Cgroup(home.0.join("quorate-frozen")), home, pid: parent_id() };
+        fs::create_dir_all(&frozen.cgroup.0)?;
+        fs::write(frozen.cgroup.0.join("cgroup.procs"), frozen.pid.to_string())?;
+        fs::write(frozen.cgroup.0.join("cgroup.freeze"), "1")?;
+        Ok(frozen)
     }
 
     fn join(&self) -> io::Result<()> {

@@ -4,7 +4,7 @@
 //! process and enforces its deadline. [`task`] defines what the two exchange.
 
 mod address;
-mod cgroup;
+pub(crate) mod cgroup;
 mod check;
 mod context;
 mod damage;

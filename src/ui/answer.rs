@@ -111,6 +111,7 @@ pub fn answer(line: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::
         | SocketQuery::ConfigPut(..)
         | SocketQuery::ConfigExamine
         | SocketQuery::ConfigLoss
+        | SocketQuery::TestFacts
         | SocketQuery::ConfigApply(_) => plain(out, |_| Ok(Failed)),
         SocketQuery::Installed(_) | SocketQuery::SystemUp | SocketQuery::SystemDown => plain(out, |_| Ok(Failed)),
     }

@@ -97,7 +97,7 @@ pub static WORDS: [Usage; 48] = [
     ),
     noun("fs", "list | locks | lockspaces", &["list", "locks", "lockspaces"]),
     noun("disk", "list | reservation", &["list", "reservation"]),
-    noun("cluster", "fences | view | votes | heuristics", &["fences", "view", "votes", "heuristics"]),
+    noun("cluster", "fences | view | votes | heuristics | test", &["fences", "view", "votes", "heuristics", "test"]),
     noun("recover", "confirm-off | replace-slot | give-up", &["confirm-off", "replace-slot", "give-up"]),
     row(
         Kind::Show,

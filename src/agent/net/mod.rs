@@ -7,3 +7,4 @@ mod large_frames;
 pub(crate) mod mismatches;
 pub(crate) mod peers;
 pub mod uplink;
+mod witness;

@@ -4,12 +4,14 @@ use std::net::SocketAddr;
 
 use super::large_frames::LargeFrames;
 use super::mismatches::{Mismatches, Signs};
+use super::witness::Witness;
 use crate::base::limits::{FRAME_BYTES_MAX, NETWORKS_MAX, NODES_MAX};
 use crate::base::{ClusterId, ConfigStamp, Incarnation, NodeId, NodeSet, Nonce};
 use crate::cluster::Settings;
 use crate::config::{Address, Cluster};
 use crate::drv::net::udp::{self, Socket};
 use crate::drv::os::clock;
+use crate::trial::call::{Call, Datagram};
 use crate::wire::envelope::MAGIC;
 use crate::wire::keys::KEYS;
 use crate::wire::message::Padding;
@@ -40,6 +42,7 @@ pub struct Peers {
     /// Counts the messages that may have been sent in pieces.
     splits: u32,
     assemblies: [Assembly; NODES_MAX],
+    witness: Witness,
 }
 
 /// All that another thread needs to exchange frames with some peers.
@@ -133,6 +136,7 @@ impl Peers {
             large_frames: LargeFrames::new(),
             splits: 0,
             assemblies: [Assembly::EMPTY; NODES_MAX],
+            witness: Witness::default(),
         })
     }
 
@@ -246,11 +250,18 @@ impl Peers {
     }
 
     /// Receives and verifies one datagram from a network. `None`: there is none; `Some(None)`: it was refused and
-    /// counted.
+    /// counted, or was a call for the witness.
     pub fn receive(&mut self, network: usize, now_ms: u64) -> Option<Option<Opened>> {
         let (length, ip) = self.sockets.get_mut(network)?.receive(&mut self.received)?;
         self.arrived += 1;
         let frame = &self.received[..length];
+        if frame.starts_with(Call::MAGIC)
+            && self.addresses.iter().flatten().any(|address| address.ip() == ip)
+            && let Some(secret) = &self.verifier.keys().all()[0]
+            && self.witness.take(frame, secret, &self.sockets[network], now_ms)
+        {
+            return Some(None);
+        }
         let claimed = sender(MAGIC, frame);
         let addresses = claimed.map(|node| &self.addresses[node.index()]);
         let is_its_own = addresses.is_some_and(|addresses| addresses.iter().any(|address| address.ip() == ip));

@@ -10,8 +10,8 @@ use super::logger;
 use super::login::Logins;
 use super::system_shell::{self, SystemShell};
 use crate::config::Login;
-use crate::drv::os::kmsg;
 use crate::drv::os::serial::Serial;
+use crate::drv::os::{kmsg, process};
 use crate::ui::console::Console;
 use crate::ui::query::Query;
 
@@ -39,9 +39,10 @@ impl Shell {
             return;
         }
         if self.system_shell.is_none() {
-            log::info!("{}: root shell opened", self.port);
+            let line = self.console.handed_to();
+            log::info!("{}: {}", self.port, if line == "shell" { "root shell opened" } else { "test started" });
             self.system_shell =
-                SystemShell::start().inspect_err(|why| log::error!("cannot start the shell: {why}")).ok();
+                SystemShell::start(line).inspect_err(|why| log::error!("cannot start `{line}`: {why}")).ok();
         }
         if !self.system_shell.as_mut().is_some_and(|shell| shell.relay(&mut self.console)) {
             self.system_shell = None;
@@ -228,6 +229,9 @@ impl Consoles {
 fn new_console(name: &str) -> Console {
     let mut console = Console::new(name);
     console.accept_pastes();
+    if process::is_init() {
+        console.offer_test();
+    }
     if system_shell::is_offered() {
         console.offer_shell();
     }

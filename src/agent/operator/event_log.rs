@@ -21,6 +21,8 @@ pub struct EventLog {
     taken: Option<(u64, u32)>,
     /// Number of keys that this node has preempted.
     preempts: u64,
+    /// How often a data disk was found without its keys or its reservation.
+    pub lost_reservations: u64,
     /// When an alarm was last raised.
     alarm_ms: u64,
     /// The names of recently configured services, oldest first. Entries have only ids, and may outlive a service.
@@ -30,7 +32,14 @@ pub struct EventLog {
 impl EventLog {
     /// An empty log.
     pub const fn new() -> EventLog {
-        EventLog { ring: Ring::new(), taken: None, preempts: 0, alarm_ms: 0, service_names: heapless::Vec::new() }
+        EventLog {
+            ring: Ring::new(),
+            taken: None,
+            preempts: 0,
+            lost_reservations: 0,
+            alarm_ms: 0,
+            service_names: heapless::Vec::new(),
+        }
     }
 
     /// Number of keys that this node has preempted.
@@ -119,6 +128,9 @@ impl EventLog {
             let before = if self.taken.is_some() && entry.number == from { known } else { 0 };
             if matches!(entry.what, Trace::Preempted { .. }) {
                 self.preempts += u64::from(entry.times - before);
+            }
+            if matches!(entry.what, Trace::ReservationLost { .. }) {
+                self.lost_reservations += u64::from(entry.times - before);
             }
             if before == 0 && matches!(entry.what, Trace::Activated(..)) {
                 self.note_fenced(entry.at_ms, departures);

@@ -28,10 +28,13 @@ use super::config::reconfigure::Configs;
 use super::config::refusal::because;
 use super::host::system::Host;
 use crate::api::State;
-use crate::base::Version;
+use crate::base::{Key, Version};
 use crate::cluster::Settings;
 use crate::cluster::leaving::Leaving;
+use crate::drv::os::process;
 use crate::health::{Onsets, Severity, Subjects, Troubles};
+use crate::trial::call;
+use crate::ui::json::Json;
 use crate::ui::level::Level;
 use crate::ui::messages::gate_line;
 use crate::ui::query::{Query, SocketQuery};
@@ -236,6 +239,7 @@ impl Desk<'_> {
                 let state = if version == VERSION { State::Done } else { State::Waiting };
                 return reply::plain(out, |text| reply::outcome(state, due, text));
             }
+            SocketQuery::TestFacts => return test_facts(self.source, out),
             SocketQuery::SystemUp => {
                 *self.host = Host::Up;
                 Ok(())
@@ -259,4 +263,14 @@ impl Desk<'_> {
             Err(why) => reply::outcome(State::Failed, why, text),
         })
     }
+}
+
+fn test_facts(source: &Source<'_>, out: &mut dyn Write) -> fmt::Result {
+    let key = call::key_from(&Key::new(&source.cluster.key));
+    let facts = |json: &mut Json<'_>| {
+        json.list("key", |list| key.iter().try_for_each(|byte| list.number("", *byte)))?;
+        json.flag("is_image", process::is_init())?;
+        json.number("lost_reservations", source.event_log.lost_reservations)
+    };
+    reply::with_value(out, |_| Ok(State::Done), |json| json.object("value", facts))
 }

@@ -1,5 +1,5 @@
-//! The shell of an image, on a pseudo terminal. The agent keeps the serial line, so a logout locks the shell, and no
-//! program can take the console away.
+//! The shell of an image, or `cluster test`, on a pseudo terminal. The agent keeps the serial line, so a logout locks
+//! the shell, and no program can take the console away.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -34,8 +34,8 @@ pub fn is_offered() -> bool {
 }
 
 impl SystemShell {
-    /// The loop reaps it like an orphan.
-    pub fn start() -> io::Result<SystemShell> {
+    /// Starts the task of `quorate child` that this line names. The loop reaps it like an orphan.
+    pub fn start(line: &str) -> io::Result<SystemShell> {
         let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
         let terminal = openpt(flags)?;
         unlockpt(&terminal)?;
@@ -43,7 +43,8 @@ impl SystemShell {
         tcsetwinsize(&terminal, SIZE)?;
         let theirs = ioctl_tiocgptpeer(&terminal, flags)?;
         let mut command = gate::this_binary("child");
-        command.args(["--", "shell"]).stdin(theirs.try_clone()?).stdout(theirs.try_clone()?).stderr(theirs);
+        command.arg("--").args(line.split_ascii_whitespace());
+        command.stdin(theirs.try_clone()?).stdout(theirs.try_clone()?).stderr(theirs);
         let child = process::spawn_with_priority(&mut command)?;
         let process = pidfd_open(Pid::from_child(&child), PidfdFlags::empty())?;
         Ok(SystemShell { terminal, process, is_hung_up: false })

@@ -412,6 +412,14 @@ pub(in crate::cli) fn has_no_keys(path: &Path) -> Exit {
     )
 }
 
+/// The registered keys, if the disk answers.
+pub(in crate::cli) fn keys_of(path: &Path) -> Option<Vec<PrKey>> {
+    match Disk::open(path, None, None).ok()?.ask(PrCommand::ReadKeys.into()).ok()? {
+        PrReply::Keys { keys, .. } => Some(keys.to_vec()),
+        _ => None,
+    }
+}
+
 /// Fails unless all keys of a disk are those of this cluster. With `clears` it then removes them and the reservation,
 /// which the caller may only ask for when no node can run.
 pub(in crate::cli) fn own_keys(path: &Path, cluster: ClusterId, clears: bool) -> Result<Exit, Failure> {

@@ -139,13 +139,14 @@ pub fn become_program(program: &str, arguments: &[&str]) -> io::Error {
     Command::new(program).args(arguments).exec()
 }
 
-/// Replaces this process by a login shell, whose terminal is the standard input. Returns only if that fails.
-pub fn become_shell(program: &str) -> io::Error {
+/// Replaces this process by a program, called `name`, whose terminal is the standard input. Returns only if that
+/// fails.
+pub fn become_session(program: &str, name: &str, arguments: &[&str]) -> io::Error {
     if let Err(error) = sys::sched_normal() {
         return error;
     }
     match rustix::process::setsid().and_then(|_| rustix::process::ioctl_tiocsctty(rustix::stdio::stdin())) {
-        Ok(()) => Command::new(program).arg0("-sh").exec(),
+        Ok(()) => Command::new(program).arg0(name).args(arguments).exec(),
         Err(errno) => errno.into(),
     }
 }

@@ -3,11 +3,15 @@
 use heapless::Vec;
 
 use super::WATCH_MS;
+use super::history::LINE_BYTES_MAX;
 use crate::base::limits::NODES_MAX;
 use crate::health::Trouble;
 use crate::ui::query::{Query, clustat_interval};
 use crate::ui::usage::{self, Kind};
 use crate::ui::words;
+
+/// A line as it was typed.
+pub(super) type Line = heapless::String<LINE_BYTES_MAX>;
 
 /// A command that the shell carries out itself; the agent answers all others.
 #[derive(Debug, PartialEq, Eq)]
@@ -20,8 +24,8 @@ pub(super) enum Builtin {
     Length(u16),
     /// Sets whether the terminal supports ANSI sequences.
     Ansi(bool),
-    /// Hands the console to a system shell.
-    Shell,
+    /// Hands the console to the program that this line names.
+    Program(Line),
     Leave,
 }
 
@@ -59,7 +63,8 @@ pub(super) fn parse(line: &str) -> Input {
         ("terminal", Some("length"), Some(lines), None) => lines.parse().ok().map(Builtin::Length),
         ("terminal", Some("dumb"), None, None) => Some(Builtin::Ansi(false)),
         ("terminal", Some("ansi"), None, None) => Some(Builtin::Ansi(true)),
-        ("shell", None, None, None) => Some(Builtin::Shell),
+        ("shell", None, None, None) => Line::try_from(first).ok().map(Builtin::Program),
+        ("cluster", Some("test"), ..) => Line::try_from(line).ok().map(Builtin::Program),
         ("exit" | "logout", None, None, None) => Some(Builtin::Leave),
         _ => None,
     };
@@ -92,7 +97,8 @@ fn last_word(text: &str) -> (&str, &str) {
 }
 
 /// Subcommands that `watch` does not accept.
-const UNWATCHED: [&str; 9] = ["follow", "apply", "kill", "leave", "drain", "undrain", "fence", "admit", "expect-pause"];
+const UNWATCHED: [&str; 10] =
+    ["test", "follow", "apply", "kill", "leave", "drain", "undrain", "fence", "admit", "expect-pause"];
 
 /// The command after `watch`, once its first word is complete.
 fn watched(text: &str) -> Option<&str> {

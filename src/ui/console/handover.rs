@@ -1,18 +1,39 @@
-//! `shell`: the console passes its bytes to and from a system shell, which its owner runs. The password, the time limit
-//! for an idle login and the log lines stay the console's.
+//! `shell` and `cluster test`: the console passes its bytes to and from a program, which its owner runs. The password,
+//! the time limit for an idle login and the log lines stay the console's.
 
 use core::fmt::Write;
 
+use super::builtin::Line;
 use super::{Console, Mode};
 use crate::ui::wrap::Wrap;
 
 /// The bytes of one read from the port.
 pub(super) const INPUT_BYTES: usize = 64;
 
+/// What a console needs to be handed to a program.
+#[derive(Default)]
+pub(super) struct Handover {
+    /// The keys that the program has not got yet.
+    keys: heapless::Vec<u8, INPUT_BYTES>,
+    /// The line that has asked for it.
+    line: Line,
+    may_open_shell: bool,
+}
+
 impl Console {
-    /// From now on `shell` asks for a system shell.
+    /// From now on `cluster test` asks for that command.
+    pub fn offer_test(&mut self) {
+        self.handover.get_or_insert_default();
+    }
+
+    /// From now on `shell` asks for a system shell, too.
     pub fn offer_shell(&mut self) {
-        self.for_shell = Some(Box::default());
+        self.handover.get_or_insert_default().may_open_shell = true;
+    }
+
+    /// `shell`, or `cluster test` with its options.
+    pub fn handed_to(&self) -> &str {
+        self.handover.as_ref().map_or("", |handover| &handover.line)
     }
 
     /// True from `shell` until [`Console::end_shell`] or a logout.
@@ -27,7 +48,7 @@ impl Console {
 
     /// Takes the bytes that were typed for the shell.
     pub fn take_shell_input(&mut self) -> heapless::Vec<u8, INPUT_BYTES> {
-        self.for_shell.as_deref_mut().map(core::mem::take).unwrap_or_default()
+        self.handover.as_mut().map(|handover| core::mem::take(&mut handover.keys)).unwrap_or_default()
     }
 
     /// Shows bytes that the shell has written.
@@ -43,26 +64,37 @@ impl Console {
         self.prompt();
     }
 
-    pub(super) fn begin_shell(&mut self) {
+    pub(super) fn hand_over(&mut self, line: Line) {
+        let is_shell = line == "shell";
         let mut text = Wrap::new(&mut self.output, 0);
-        if self.for_shell.is_some() {
-            let state = if self.has_shell { "The last root shell is still running" } else { "This is a root shell" };
-            let _ = writeln!(text, "{state}. `exit` returns to the console.");
-            self.has_shell = true;
-            self.mode = Mode::Shell;
-            return;
+        let Some(handover) = self.handover.as_mut().filter(|it| it.may_open_shell || !is_shell) else {
+            let _ = if is_shell {
+                writeln!(text, "This console has no shell. An image has one if it is built with `--shell`.")
+            } else {
+                writeln!(text, "Run `quorate cluster test` in a shell.")
+            };
+            return self.prompt();
+        };
+        let _ = match (self.has_shell, is_shell) {
+            (true, _) if handover.line != "shell" => writeln!(text, "The test is still running."),
+            (true, _) => writeln!(text, "The last root shell is still running. `exit` returns to the console."),
+            (false, true) => writeln!(text, "This is a root shell. `exit` returns to the console."),
+            (false, false) => Ok(()),
+        };
+        if !self.has_shell {
+            handover.line = line;
         }
-        let _ = writeln!(text, "This console has no shell. An image has one if it is built with `--shell`.");
-        self.prompt();
+        self.has_shell = true;
+        self.mode = Mode::Shell;
     }
 
     pub(super) fn type_into_shell(&mut self, byte: u8) {
         if let Some(login) = &mut self.login {
             login.touched_ms = self.now_ms;
         }
-        if let Some(keys) = &mut self.for_shell {
+        if let Some(handover) = &mut self.handover {
             // Like a terminal, this drops what nobody reads.
-            let _ = keys.push(byte);
+            let _ = handover.keys.push(byte);
         }
     }
 }

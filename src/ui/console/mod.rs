@@ -35,7 +35,7 @@ use crate::base::limits::{NAME_BYTES_MAX, SERVICES_MAX};
 use crate::base::nearest::Meant;
 use builtin::{Builtin, Input, without_name};
 use editor::Editor;
-use handover::INPUT_BYTES;
+use handover::{Handover, INPUT_BYTES};
 use keys::{Key, Keys};
 use login::{Entered, Login, State};
 use output::Output;
@@ -60,8 +60,8 @@ pub struct Console {
     output: Output,
     mode: Mode,
     paste: Paste,
-    /// The keys that the system shell has not got yet; `None` if no shell is offered.
-    for_shell: Option<Box<Vec<u8, INPUT_BYTES>>>,
+    /// `None` if no program is offered.
+    handover: Option<Box<Handover>>,
     has_shell: bool,
     terminal_lines: u16,
     ansi: bool,
@@ -111,7 +111,7 @@ impl Console {
             output: Output::new(),
             mode: Mode::Command,
             paste: Paste::default(),
-            for_shell: None,
+            handover: None,
             has_shell: false,
             terminal_lines: TERMINAL_LINES,
             ansi: true,
@@ -315,8 +315,8 @@ impl Console {
             }
             Builtin::Length(lines) => self.terminal_lines = lines,
             Builtin::Ansi(ansi) => self.ansi = ansi,
-            Builtin::Shell => {
-                self.begin_shell();
+            Builtin::Program(line) => {
+                self.hand_over(line);
                 return None;
             }
             Builtin::Leave => {

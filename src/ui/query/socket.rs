@@ -67,6 +67,8 @@ pub enum SocketQuery<'a> {
     SystemUp,
     /// The operating system is shutting down. Have the services stopped?
     SystemDown,
+    /// What `quorate cluster test` needs: a `reply::TestFacts`.
+    TestFacts,
 }
 
 /// A state that `quorate wait` waits for.
@@ -118,6 +120,7 @@ impl<'a> SocketQuery<'a> {
             "config loss" => SocketQuery::ConfigLoss,
             "leaving" => SocketQuery::Left,
             "hooks done" => SocketQuery::HooksDone,
+            "test facts" => SocketQuery::TestFacts,
             "system up" => SocketQuery::SystemUp,
             "system down" => SocketQuery::SystemDown,
             "config apply" => SocketQuery::ConfigApply(""),
@@ -180,6 +183,8 @@ impl<'a> SocketQuery<'a> {
             SocketQuery::ConfigStore | SocketQuery::ConfigExamine | SocketQuery::ConfigLoss => true,
             // This query is a step of `config apply`, and the answer depends on the secret keys.
             SocketQuery::ConfigEquals(_) => true,
+            // The answer has a key.
+            SocketQuery::TestFacts => true,
             SocketQuery::Installed(_) | SocketQuery::SystemUp | SocketQuery::SystemDown => true,
             SocketQuery::Console(_) | SocketQuery::MayMount | SocketQuery::Mount(_) | SocketQuery::DataDisks => false,
             SocketQuery::Reached(_) | SocketQuery::Fenced(..) | SocketQuery::Answered(_) | SocketQuery::Left => false,
@@ -229,6 +234,7 @@ impl Display for SocketQuery<'_> {
             SocketQuery::ConfigApply("") => f.write_str("config apply"),
             SocketQuery::ConfigApply(is_off) => write!(f, "config apply-without {is_off}"),
             SocketQuery::Installed(version) => write!(f, "installed {version}"),
+            SocketQuery::TestFacts => f.write_str("test facts"),
             SocketQuery::SystemUp => f.write_str("system up"),
             SocketQuery::SystemDown => f.write_str("system down"),
         }
@@ -273,7 +279,8 @@ mod tests {
         "logout",
     ];
     /// Modifying queries other than operator requests.
-    const CHANGE: [&str; 11] = [
+    const CHANGE: [&str; 12] = [
+        "test facts",
         "installed 1.0.0",
         "system up",
         "system down",

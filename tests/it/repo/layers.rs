@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Each module with the modules that it may name. `lib.rs` and `main.rs` may name all.
-const ARROWS: [(&str, &[&str]); 14] = [
+const ARROWS: [(&str, &[&str]); 15] = [
     ("base", &[]),
     ("wire", &["base", "disk"]),
     ("disk", &["base", "config"]),
@@ -15,19 +15,37 @@ const ARROWS: [(&str, &[&str]); 14] = [
     ("cluster", &["base", "wire", "disk", "scsi", "config"]),
     ("health", &["base", "disk", "config", "cluster"]),
     ("heuristics", &["base", "config"]),
+    ("trial", &["base"]),
     ("drv", &["base", "disk", "scsi", "heuristics"]),
     ("api", &["drv"]),
     ("ui", &["api", "base", "disk", "scsi", "config", "cluster", "health", "heuristics", "drv"]),
     ("resource", &["base", "config", "drv"]),
-    ("cli", &["api", "base", "disk", "scsi", "config", "cluster", "health", "heuristics", "drv", "ui", "resource"]),
+    (
+        "cli",
+        &["api", "base", "disk", "scsi", "config", "cluster", "health", "heuristics", "trial", "drv", "ui", "resource"],
+    ),
     (
         "agent",
-        &["api", "base", "wire", "disk", "scsi", "config", "cluster", "health", "heuristics", "drv", "ui", "resource"],
+        &[
+            "api",
+            "base",
+            "wire",
+            "disk",
+            "scsi",
+            "config",
+            "cluster",
+            "health",
+            "heuristics",
+            "trial",
+            "drv",
+            "ui",
+            "resource",
+        ],
     ),
 ];
 
 /// The library without the feature `agent`.
-const CORE: [&str; 8] = ["base", "wire", "disk", "scsi", "config", "cluster", "health", "heuristics"];
+const CORE: [&str; 9] = ["base", "wire", "disk", "scsi", "config", "cluster", "health", "heuristics", "trial"];
 
 /// Compiled only with the feature `agent`, because it needs a heap.
 const NEEDS_STD: &str = "config/schema";

@@ -53,6 +53,22 @@ pub struct Device {
     backend: Backend,
 }
 
+/// Vendor, model and revision of the disk with this directory in sysfs.
+pub fn model_of(dir: Option<&Path>) -> Vec<String> {
+    let files = ["device/vendor", "device/model", "device/rev", "device/firmware_rev"];
+    files.into_iter().filter_map(|file| wwid::attribute(dir?, file)).collect()
+}
+
+/// The device, its driver, and this machine's kernel and platform.
+pub fn machine_of(path: &Path, dir: Option<&Path>) -> String {
+    let driver = |host: &Path| wwid::attribute(&host.join("scsi_host").join(host.file_name()?), "proc_name");
+    let mut parts = vec![path.display().to_string()];
+    parts.extend(dir.and_then(|dir| dir.ancestors().find_map(driver)));
+    parts.push(format!("Linux {}", rustix::system::uname().release().to_string_lossy()));
+    parts.extend(wwid::attribute(Path::new("/sys/class/dmi/id"), "sys_vendor"));
+    parts.join(", ")
+}
+
 fn needs_force(contents: &dyn std::fmt::Display) -> Failure {
     let why = format!(
         "the disk holds {contents}, which a third machine may be using. If you are sure that none does, run the test \
@@ -148,20 +164,13 @@ impl Device {
         if let Backend::Emulated(disk) = &self.backend {
             parts.extend(disk.change(|target| format!("emulated {}", target.personality())));
         }
-        for file in ["device/vendor", "device/model", "device/rev", "device/firmware_rev"] {
-            parts.extend(self.dir.as_ref().and_then(|dir| wwid::attribute(dir, file)));
-        }
+        parts.extend(model_of(self.dir.as_deref()));
         format!("{}, {} MiB, {}-byte sectors", parts.join(" "), self.file.disk_bytes() >> 20, self.file.sector_bytes())
     }
 
     /// This machine's device, driver, kernel and platform.
     pub fn machine(&self) -> String {
-        let driver = |host: &Path| wwid::attribute(&host.join("scsi_host").join(host.file_name()?), "proc_name");
-        let mut parts = vec![self.path.display().to_string()];
-        parts.extend(self.dir.as_ref().and_then(|dir| dir.ancestors().find_map(driver)));
-        parts.push(format!("Linux {}", rustix::system::uname().release().to_string_lossy()));
-        parts.extend(wwid::attribute(Path::new("/sys/class/dmi/id"), "sys_vendor"));
-        parts.join(", ")
+        machine_of(&self.path, self.dir.as_deref())
     }
 
     /// Refuses a disk that a third machine may be using without reservations: the check would make its writes fail.

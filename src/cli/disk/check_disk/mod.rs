@@ -3,7 +3,7 @@
 //! This process never opens the disk. It starts an `initiator` on each machine and sends them the `trials`.
 
 mod answer;
-mod device;
+pub(in crate::cli) mod device;
 pub(crate) mod initiator;
 mod report;
 mod trials;

@@ -1,0 +1,320 @@
+//! `quorate cluster test`: has faults caused, one after the other, and reports how the cluster and its storage bore
+//! them. `crate::trial` has the terms, and the verdicts.
+
+mod clients;
+mod dialogue;
+mod examiner;
+mod gap;
+mod report;
+mod roll;
+mod site;
+mod state;
+mod trials;
+pub(super) mod witness;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use argh::{ArgsInfo, FromArgs};
+use serde_json::{Value, json};
+
+use super::term::{finish, wrapped};
+use crate::api::report::{Health, Nodes, Status};
+use crate::api::{Exit, Failure};
+use crate::base::nearest::{Meant, nearest};
+use crate::drv::os::{clock, lock_file};
+use crate::trial::Trial;
+use crate::trial::call::{Note, Outcome, Task, note};
+use crate::trial::verdict::{Observed, Verdict, judge};
+use dialogue::{Answer, Dialogue, Stopped};
+use examiner::Examiner;
+use report::Tally;
+use site::{AGENT, DIRECTORY, Site};
+use state::{Entry, State};
+
+const LOCK: &str = "/run/quorate/cluster-test.lock";
+const REPORT_FILE: &str = "cluster-test.txt";
+/// The time that a script has for an answer without an action, and a node for the removal of the files.
+const SHORT_WAIT: Duration = Duration::from_secs(30);
+
+/// Test whether this platform is safe: pause, disconnect and switch off nodes and storage, while all nodes write. The
+/// command asks you for each fault, notices it, and judges. It interrupts everything, so run it before you go live.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(
+    subcommand,
+    name = "test",
+    example = "quorate cluster test --only pause,network",
+    error_code(1, "a trial has failed, none has passed, or the test could not begin")
+)]
+pub struct TestCluster {
+    /// run only these trials, with commas between them: migration, backup, path, fenced-write, pause, network,
+    /// storage-cut, shutdown, last-node, storage-restart, power-loss
+    #[argh(option, arg_name = "trials")]
+    only: Vec<String>,
+    /// how long the cluster may take for a fence, or a node for its return (default: 600)
+    #[argh(option, arg_name = "seconds", default = "600")]
+    timeout: u32,
+    /// talk to a script that causes the faults, in one JSON object per line
+    #[argh(switch)]
+    json: bool,
+}
+
+impl From<Stopped> for Failure {
+    fn from(_: Stopped) -> Failure {
+        (Exit::No, "Stopped; nothing was done.".into())
+    }
+}
+
+fn cannot(what: &str) -> impl FnOnce(std::io::Error) -> Failure {
+    move |why| (Exit::No, format!("Cannot {what}: {why}."))
+}
+
+impl TestCluster {
+    pub fn run(self) -> Exit {
+        finish("quorate cluster test", self.test())
+    }
+
+    fn test(&self) -> Result<Exit, Failure> {
+        let trials = chosen(&self.only)?;
+        let site = Site::learn()?;
+        let lock = lock_file::take(Path::new(LOCK)).map_err(cannot("lock the test"))?;
+        let _lock = lock.ok_or((Exit::No, "A test is already running on this node.".into()))?;
+        let mut dialogue = Dialogue::new(self.json).map_err(cannot("catch signals"))?;
+        let state = match interrupted(&site, &mut dialogue)? {
+            Some(state) => state,
+            None => {
+                check_readiness()?;
+                confirm(&site, &trials, "", &mut dialogue)?;
+                let run = clock::random_u64() as u32;
+                State { run, waiting: trials, current: None, results: Vec::new(), ledgers: BTreeMap::new() }
+            }
+        };
+        let timeout = Duration::from_secs(self.timeout.into());
+        let mut examiner = Examiner::start(&site, &mut dialogue, state, timeout).map_err(cannot("call the nodes"))?;
+        let refusal = match examiner.run_all() {
+            Ok(refusal) => refusal,
+            Err(Stopped) => {
+                examiner.break_off();
+                None
+            }
+        };
+        let leftovers = examiner.clean_up();
+        let results = examiner.state.results;
+        if let Some(why) = refusal {
+            return Err((Exit::No, why));
+        }
+        Ok(conclude(&site, &results, &leftovers, &mut dialogue))
+    }
+}
+
+fn chosen(only: &[String]) -> Result<Vec<Trial>, Failure> {
+    let words: Vec<&str> = only.iter().flat_map(|list| list.split(',')).map(str::trim).collect();
+    let known = Trial::ALL.map(Trial::name);
+    if let Some(word) = words.iter().find(|word| !known.contains(word)) {
+        let meant = Meant(nearest(word, known));
+        return Err((Exit::Usage, format!("There is no trial `{word}`{meant} The trials are {}.", known.join(", "))));
+    }
+    Ok(Trial::ALL.into_iter().filter(|trial| words.is_empty() || words.contains(&trial.name())).collect())
+}
+
+/// The state of a test that goes on. One from a disk may be old, so it needs a new consent.
+fn interrupted(site: &Site, dialogue: &mut Dialogue) -> Result<Option<State>, Failure> {
+    if dialogue.is_script {
+        dialogue.ask("state", "The last state, if the test goes on.", Value::Null);
+        match dialogue.answer(SHORT_WAIT * 2)? {
+            Some(Answer::Done(text)) => {
+                let damaged = (Exit::No, "The state is damaged, or of another test. Begin the test again.".into());
+                return State::decode(&site.key, &text).map(Some).ok_or(damaged);
+            }
+            Some(Answer::Skip(_)) => {}
+            None => return Err((Exit::Timeout, "No script has answered. Without one, leave out --json.".into())),
+        }
+    }
+    let Some(state) = state::load(site) else { return Ok(None) };
+    confirm(site, &state.waiting, "A test was interrupted on this node, and now goes on to its report. ", dialogue)?;
+    Ok(Some(state))
+}
+
+fn check_readiness() -> Result<(), Failure> {
+    let (status, nodes): (Status, Nodes) = (AGENT.report()?, AGENT.report()?);
+    let refuse = |why: String| Err((Exit::No, format!("{why} Nothing was done.")));
+    if let Some(node) = nodes.machines().find(|node| !node.member) {
+        return refuse(format!("{} is not a member. Start all nodes first.", node.name));
+    }
+    let is_other = |version: &String| *version != status.version;
+    if let Some(node) = nodes.machines().find(|node| node.version.as_ref().is_some_and(is_other)) {
+        return refuse(format!("{} runs another version of quorate. Finish the upgrade first.", node.name));
+    }
+    if let Some(reason) = status.health.reasons.iter().find(|reason| reason.health == Health::Critical) {
+        return refuse(format!(
+            "The cluster is not healthy: {}. See `quorate status`.",
+            reason.text.trim_end_matches('.')
+        ));
+    }
+    Ok(())
+}
+
+fn confirm(site: &Site, trials: &[Trial], preface: &str, dialogue: &mut Dialogue) -> Result<(), Failure> {
+    let Site { cluster, place, .. } = site;
+    let mut text = wrapped(format_args!(
+        "{preface}All nodes of {} will write to {}. The file systems and services stop for a while in each of these \
+         trials, and a storage that fails one may damage your data:",
+        cluster.name,
+        place.mount_point.join(DIRECTORY).display()
+    ));
+    text.extend(trials.iter().map(|trial| format!("  {:<16} {}\n", trial.name(), trial.downtime())));
+    if !dialogue.is_script {
+        text += "You are asked for each fault. `skip` leaves one out, and Ctrl-C ends the test.\n";
+    }
+    dialogue.ask("confirm", &(text + "Type the cluster's name to begin:"), Value::Null);
+    if dialogue.answer(Duration::MAX)? != Some(Answer::Done(cluster.name.to_string())) {
+        return Err((Exit::No, format!("The name is {}. Nothing was done.", cluster.name)));
+    }
+    Ok(())
+}
+
+impl Examiner<'_> {
+    /// Returns the reason if the test cannot begin.
+    fn run_all(&mut self) -> Result<Option<String>, Stopped> {
+        self.look();
+        if let Some(current) = self.state.current.clone() {
+            self.dialogue.say(&format!("Going on with the trial {}.", current.entry.trial.name()));
+            self.go_on(&current)?;
+            self.close_trial();
+        } else if let Some(why) = self.await_writers()? {
+            return Ok(Some(why));
+        }
+        while !self.state.waiting.is_empty() {
+            if let Some(why) = self.state.results.last().and_then(reason_to_end) {
+                self.leave_out_the_rest(why);
+                break;
+            }
+            let trial = self.state.waiting.remove(0);
+            let number = self.state.results.len() + 1;
+            let count = number + self.state.waiting.len();
+            self.dialogue.say(&format!("Trial {number} of {count}, {}: {}.", trial.name(), trial.downtime()));
+            self.run(trial)?;
+            self.close_trial();
+        }
+        Ok(None)
+    }
+
+    fn await_writers(&mut self) -> Result<Option<String>, Stopped> {
+        let (mark, all) = (self.mark(), self.all());
+        // The witnesses of a test that was killed have to end first.
+        if self.until("all nodes to write", witness::LEASE + SHORT_WAIT, |it| it.work_since(all, &mark))? {
+            return Ok(None);
+        }
+        let (idle, heard) = (all.without(self.writers_since(&mark)), self.roll.heard());
+        let reasons = idle.iter().zip(self.names(idle)).map(|(node, name)| match &heard.nodes[&node].report {
+            None => format!("{name} does not answer; is another test running?"),
+            Some(report) => format!("{name} does not write: {}.", report.trouble.as_deref().unwrap_or("it is blocked")),
+        });
+        Ok(Some(format!("The test cannot begin. {}", reasons.collect::<Vec<_>>().join(" "))))
+    }
+
+    fn close_trial(&mut self) {
+        let Some(current) = self.state.current.take() else { return };
+        self.dialogue.say(report::lines(&self.site.cluster, &current.entry).trim_end());
+        self.state.results.push(current.entry);
+        // The tested storage may be blocked if the cluster has not come back.
+        if !self.site.is_image || self.dialogue.is_script {
+            let _ = self.save();
+        }
+    }
+
+    fn leave_out_the_rest(&mut self, why: &str) {
+        let seen = Observed { skipped: Some(note(why)), ..Observed::default() };
+        let entries = self.state.waiting.drain(..).map(|trial| Entry { trial, seen: seen.clone(), note: Note::new() });
+        self.state.results.extend(entries);
+    }
+
+    fn break_off(&mut self) {
+        self.skip("the test was stopped");
+        if let Some(Entry { trial, seen, .. }) = self.state.current.as_ref().map(|current| &current.entry) {
+            let names = self.names(seen.victims).join(", ");
+            let ends: Vec<String> = trials::safe_end(*trial).iter().map(|action| action.words(&names).1).collect();
+            if !ends.is_empty() {
+                self.dialogue.say(&format!("If the fault is still there: {}", ends.join(" ")));
+            }
+        }
+        self.close_trial();
+        self.leave_out_the_rest("the test was stopped");
+    }
+
+    /// Lets the nodes remove the files one after the other, so that none writes after the last. Returns a sentence if
+    /// files may be left.
+    fn clean_up(&mut self) -> String {
+        state::forget();
+        self.dialogue.wind_up();
+        let present =
+            self.roll.heard().those(|_, entry| entry.report.is_some() && entry.reports.last.elapsed() < SHORT_WAIT);
+        let mut nodes: Vec<_> = present.intersection(self.sight.members).iter().collect();
+        // The standbys of a service cannot reach the files.
+        nodes.sort_by_key(|node| self.roll.heard().nodes[node].wrote);
+        let mut is_clean = self.roll.heard().ledgers.is_empty();
+        for node in nodes {
+            match self.task("the removal of the files", node, Task::Remove, SHORT_WAIT) {
+                Ok(Some(outcome)) => is_clean = outcome == Outcome::Removed,
+                Ok(None) | Err(Stopped) => {
+                    is_clean = false;
+                    break;
+                }
+            }
+        }
+        if is_clean {
+            return String::new();
+        }
+        let path = self.site.place.mount_point.join(DIRECTORY);
+        wrapped(format_args!("\n{} could not be removed. The next test removes it.", path.display()))
+    }
+}
+
+/// Why no further fault may follow this trial.
+fn reason_to_end(Entry { trial, seen, .. }: &Entry) -> Option<&'static str> {
+    if matches!(judge(*trial, seen), Verdict::Fail(failure) if failure.endangers_data()) {
+        return Some("further faults could damage data on this storage");
+    }
+    (!seen.came_back).then_some("the cluster is not in full strength")
+}
+
+fn conclude(site: &Site, results: &[Entry], leftovers: &str, dialogue: &mut Dialogue) -> Exit {
+    let text = format!("{}\n{}{leftovers}", report::platform(site), report::conclusion(&site.cluster, results));
+    let Tally { passed, failed, not_run } = Tally::of(results);
+    if dialogue.is_script {
+        dialogue.ask("report", &text, json!({ "passed": passed, "failed": failed, "not_run": not_run }));
+        // The exit code tells the result in any case.
+        let _ = dialogue.answer(SHORT_WAIT);
+    } else {
+        print!("\n{text}");
+    }
+    let path = Path::new(state::LOCAL_DIRECTORY).join(REPORT_FILE);
+    if !site.is_image && fs::write(&path, &text).is_ok() {
+        dialogue.say(&format!("It is saved in {}.", path.display()));
+    }
+    if failed == 0 && passed > 0 { Exit::Ok } else { Exit::No }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chosen_trials_keep_their_order_and_a_typo_is_named() {
+        assert_eq!(chosen(&[]).unwrap(), Trial::ALL);
+        assert_eq!(chosen(&["pause, path".into(), "pause".into()]).unwrap(), [Trial::Path, Trial::Pause]);
+        let (exit, why) = chosen(&["puase".into()]).unwrap_err();
+        assert!(exit == Exit::Usage && why.starts_with("There is no trial `puase`; did you mean `pause`?"), "{why}");
+    }
+
+    #[test]
+    fn no_fault_follows_a_danger_to_the_data_or_a_node_that_may_still_be_paused() {
+        let entry = |seen| Entry { trial: Trial::Pause, seen, note: Note::new() };
+        let sound = Observed { came_back: true, ..Observed::default() };
+        assert_eq!(reason_to_end(&entry(sound.clone())), None);
+        assert!(reason_to_end(&entry(Observed { fenced_write: Some(Outcome::Accepted), ..sound })).is_some());
+        assert!(reason_to_end(&entry(Observed { skipped: Some(note("skipped")), ..Observed::default() })).is_some());
+    }
+}
