@@ -30,6 +30,7 @@ pub struct Sight {
     pub is_active: bool,
     pub incarnations: BTreeMap<NodeId, u32>,
     pub may_fail: u32,
+    has_all_paths: bool,
     /// The agent's count at its last answer.
     lost_reservations: Option<u64>,
 }
@@ -199,7 +200,8 @@ impl<'a> Examiner<'a> {
         let lost_before = self.sight.lost_reservations.replace(facts.lost_reservations);
         self.seen().forgot_keys |= lost_before.is_some_and(|count| facts.lost_reservations > count);
         self.seen().key_returned |= has_reason("returned-key");
-        self.seen().lost_a_path |= has_reason("paths");
+        let had_all_paths = std::mem::replace(&mut self.sight.has_all_paths, !has_reason("paths"));
+        self.seen().lost_a_path |= had_all_paths && has_reason("paths");
         let with_ids = || nodes.machines().filter_map(|node| Some((NodeId::new(node.id)?, node)));
         self.sight.members = with_ids().filter(|(_, node)| node.member).map(|(id, _)| id).collect();
         self.sight.is_active = status.phase.as_deref() == Some("active") && nodes.machines().all(|node| !node.victim);
