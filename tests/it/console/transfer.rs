@@ -107,6 +107,17 @@ fn no_secret_is_shown_after_a_paste_has_failed() {
 }
 
 #[test]
+fn an_image_without_a_shell_runs_the_test_and_nothing_else() {
+    let mut console = Console::new("my-vm1");
+    assert!(type_in(&mut console, "cluster test\r").0.contains("in a shell") && !console.is_in_shell());
+    console.offer_test();
+    assert!(type_in(&mut console, "shell\r").0.contains("has no shell") && !console.is_in_shell());
+    type_in(&mut console, "quorate cluster test --only pause\r");
+    assert!(console.is_in_shell());
+    assert_eq!(console.handed_to(), "cluster test --only pause");
+}
+
+#[test]
 fn the_shell_needs_an_offer_and_a_login_and_outlasts_a_logout() {
     let mut console = Console::new("my-vm1");
     assert!(type_in(&mut console, "shell\r").0.contains("has no shell") && !console.is_in_shell());

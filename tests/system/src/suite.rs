@@ -78,6 +78,8 @@ const IN_VMS: &[(&str, Tier, &str)] = &[
     ("vm::guards-on-lvm", Subject, "guards-lvm"),
     ("vm::guards-neighbours", Subject, "guards-neighbours"),
     ("vm::guards-on-nvmet", Subject, "services-short --target nvmet"),
+    ("vm::cluster-test", Subject, "cluster-test"),
+    ("vm::cluster-test-ext4", Subject, "cluster-test-ext4"),
     ("vm::thin-pool", Subject, "thin-pool"),
     ("vm::thin-pool-on-debian-12", Subject, "thin-pool --suite bookworm"),
     ("vm::setup", Subject, "setup --open-iscsi"),

@@ -91,6 +91,11 @@ pub const SUBJECTS: &[Subject] = &[
         tests: "release vm::uefi vm::release-image vm::appliance",
     },
     Subject {
+        name: "cluster-test",
+        paths: "src/trial/ src/cli/cluster_test/ src/agent/net/witness tests/system/src/vm/formed/platform",
+        tests: "vm::cluster-test vm::cluster-test-ext4",
+    },
+    Subject {
         name: "agent",
         paths: "src/agent/run/ src/agent/machine src/agent/worker src/agent/host/ src/drv/os/ src/drv/sys \
                 src/drv/arena xtask/src/build xtask/src/static.ld tests/system/src/vm/long_run/",

@@ -215,6 +215,18 @@ pub const SCENARIOS: &[Scenario] = &[
         run: |run, story| formed::run(run, story, formed::guards::NEIGHBOURS, &[]),
     },
     Scenario {
+        name: "cluster-test",
+        what: "an operator runs all of `quorate cluster test` on three Debians with a service",
+        trials: Vec::new,
+        run: |run, story| formed::run(run, story, formed::platform::WHOLE, &[]),
+    },
+    Scenario {
+        name: "cluster-test-ext4",
+        what: "the test uses the file system of a service, and ends at Ctrl-C",
+        trials: Vec::new,
+        run: |run, story| formed::run(run, story, formed::platform::SERVICE_ONLY, &[]),
+    },
+    Scenario {
         name: "setup",
         what: "the guide to a first cluster, typed into stock Debian",
         trials: Vec::new,

@@ -2,6 +2,7 @@
 //! their memory and disks are saved, and each scenario goes on from there.
 
 pub mod guards;
+pub mod platform;
 pub mod storage;
 mod trial;
 
