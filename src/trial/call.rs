@@ -74,6 +74,8 @@ pub struct Report {
     pub run: u32,
     /// The node of the witness.
     pub node: NodeId,
+    /// The checksum of the mount point that it has chosen.
+    pub place: u32,
     /// Grows with each report.
     pub serial: u32,
     /// Its progress.
@@ -95,6 +97,8 @@ pub enum Outcome {
     Accepted,
     /// The files are gone.
     Removed,
+    /// The file system is not mounted on that node.
+    Absent,
     /// The task could not be done.
     Failed(Note),
 }

@@ -18,11 +18,16 @@ const STALL_MS_MIN: u32 = 1500;
 pub struct Gap {
     /// During the fault.
     pub longest_ms: u32,
-    /// Before the fault, or on other nodes.
+    /// Before or after the fault, or on other nodes.
     pub usual_ms: u32,
 }
 
 impl Gap {
+    /// Notes a gap that the fault has not caused.
+    pub fn raise_usual(&mut self, gap_ms: u32) {
+        self.usual_ms = self.usual_ms.max(gap_ms);
+    }
+
     fn stands_out(self, least_ms: u32) -> bool {
         self.longest_ms >= least_ms.max(self.usual_ms.saturating_mul(UNUSUAL))
     }
@@ -43,10 +48,10 @@ pub struct Observed {
     pub have_stopped: bool,
     /// The victims are out of an active view.
     pub are_fenced: bool,
-    /// The victims have left by themselves.
-    pub have_left: bool,
-    /// Writes and services have gone on without the victims.
-    pub went_on: bool,
+    /// Whether the victims have left by themselves, once that is known.
+    pub have_left: Option<bool>,
+    /// Whether writes and services have gone on without the victims, once that is known.
+    pub went_on: Option<bool>,
     /// In the end all nodes were members again, and writes and services went on.
     pub came_back: bool,
     /// Between two reports of a victim.
@@ -115,17 +120,17 @@ impl Failure<'_> {
 
 /// Judges a trial. Harm counts whatever has caused it. Its absence counts only after a fault that has left a trace.
 pub fn judge(trial: Trial, seen: &Observed) -> Verdict<'_> {
-    if let Some(failure) = harm(trial, seen) {
+    if let Some(failure) = harm(trial, seen).or_else(|| shortfall(trial, seen)) {
         return Verdict::Fail(failure);
     }
     if let Some(why) = &seen.skipped {
         return Verdict::NotRun(why);
     }
+    if !seen.came_back {
+        return Verdict::Fail(Failure::NoRecovery);
+    }
     if let Some(Outcome::Failed(why)) = &seen.fenced_write {
         return Verdict::NotRun(why);
-    }
-    if let Some(failure) = shortfall(trial, seen) {
-        return Verdict::Fail(failure);
     }
     if !has_left_a_trace(trial, seen) {
         return Verdict::NotRun("the fault has left no trace");
@@ -155,29 +160,25 @@ fn harm(trial: Trial, seen: &Observed) -> Option<Failure<'_>> {
 
 /// What the cluster has failed to do about a fault.
 fn shortfall(trial: Trial, seen: &Observed) -> Option<Failure<'static>> {
-    let has_fence = !trial.is_gentle() && trial != Trial::PowerLoss;
-    if has_fence && seen.have_stopped && !seen.are_fenced {
+    if seen.have_stopped && !seen.are_fenced {
         return Some(Failure::NotFenced);
     }
-    if has_fence && seen.are_fenced {
-        if trial == Trial::Shutdown && !seen.have_left {
-            return Some(Failure::DidNotLeave);
-        }
-        if !seen.went_on {
-            return Some(Failure::Outage);
-        }
+    if trial == Trial::Shutdown && seen.have_left == Some(false) {
+        return Some(Failure::DidNotLeave);
     }
-    (!seen.came_back).then_some(Failure::NoRecovery)
+    (seen.went_on == Some(false)).then_some(Failure::Outage)
 }
 
 fn has_left_a_trace(trial: Trial, seen: &Observed) -> bool {
     let has_stalled = seen.stall.stands_out(STALL_MS_MIN);
+    let has_survived_a_fence = seen.are_fenced && seen.went_on == Some(true);
     match trial {
         Trial::Migration | Trial::Backup => seen.pause.stands_out(PAUSE_MS_MIN),
         Trial::Path => seen.lost_a_path || has_stalled,
-        Trial::FencedWrite => seen.are_fenced && seen.fenced_write == Some(Outcome::Refused),
-        Trial::Pause | Trial::Network | Trial::StorageCut | Trial::Shutdown | Trial::LastNode => seen.are_fenced,
-        Trial::StorageRestart => seen.are_fenced && has_stalled,
+        Trial::FencedWrite => has_survived_a_fence && seen.fenced_write == Some(Outcome::Refused),
+        Trial::Shutdown => has_survived_a_fence && seen.have_left == Some(true),
+        Trial::Pause | Trial::Network | Trial::StorageCut | Trial::LastNode => has_survived_a_fence,
+        Trial::StorageRestart => has_survived_a_fence && has_stalled,
         Trial::PowerLoss => !seen.nodes.is_empty() && seen.dropped == seen.nodes,
     }
 }
@@ -209,7 +210,8 @@ mod tests {
         (seen.pause.longest_ms, seen.stall.longest_ms) = (2000, 3000);
         if !trial.is_gentle() {
             seen.dropped = seen.victims;
-            (seen.have_stopped, seen.are_fenced, seen.have_left, seen.went_on) = (true, true, true, true);
+            (seen.have_stopped, seen.are_fenced) = (true, true);
+            (seen.have_left, seen.went_on) = (Some(true), Some(true));
         }
         seen.fenced_write = (trial == Trial::FencedWrite).then_some(Outcome::Refused);
         seen
@@ -266,8 +268,12 @@ mod tests {
             (Trial::Pause, Observed { dropped: ALL, ..pause.clone() }, Failure::NeedlessReset(ALL.without(VICTIM))),
             (Trial::Backup, Observed { dropped: VICTIM, ..survived(Trial::Backup) }, Failure::NeedlessReset(VICTIM)),
             (Trial::Pause, Observed { are_fenced: false, ..pause.clone() }, Failure::NotFenced),
-            (Trial::Pause, Observed { went_on: false, ..pause.clone() }, Failure::Outage),
-            (Trial::Shutdown, Observed { have_left: false, ..pause.clone() }, Failure::DidNotLeave),
+            (
+                Trial::Pause,
+                Observed { went_on: Some(false), skipped: Some(note("stopped")), ..pause.clone() },
+                Failure::Outage,
+            ),
+            (Trial::Shutdown, Observed { have_left: Some(false), ..pause.clone() }, Failure::DidNotLeave),
             (Trial::Pause, Observed { came_back: false, ..pause.clone() }, Failure::NoRecovery),
             (Trial::PowerLoss, Observed { came_back: false, ..calm(Trial::PowerLoss) }, Failure::NoRecovery),
         ] {

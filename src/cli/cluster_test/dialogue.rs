@@ -87,6 +87,8 @@ pub struct Dialogue {
     has_input: bool,
     stops_without_input: bool,
     number: u32,
+    /// The last state. It is repeated with each question, because a log line may have cut it.
+    state: Option<Value>,
     /// The question that a script has not answered yet, and when it is printed again.
     open: Option<(Value, Instant)>,
 }
@@ -102,6 +104,7 @@ impl Dialogue {
             has_input: true,
             stops_without_input: true,
             number: 0,
+            state: None,
             open: None,
         })
     }
@@ -121,9 +124,9 @@ impl Dialogue {
     }
 
     /// Gives a script the state to keep.
-    pub fn hand_over(&self, state: &str) {
+    pub fn hand_over(&mut self, state: &str) {
         if self.is_script {
-            emit(&json!({ "type": "state", "state": state }));
+            emit(self.state.insert(json!({ "type": "state", "state": state })));
         }
     }
 
@@ -148,6 +151,7 @@ impl Dialogue {
         if let Some((question, due)) = &mut self.open
             && Instant::now() >= *due
         {
+            self.state.iter().for_each(emit);
             emit(question);
             *due = Instant::now() + REPEAT_EVERY;
         }

@@ -108,7 +108,11 @@ impl<'a> Examiner<'a> {
         nodes: NodeSet,
         noticed: Option<&dyn Fn(&Self) -> bool>,
     ) -> Result<bool, Stopped> {
-        self.ask(action, nodes, if noticed.is_some() { "" } else { " Then press Enter." });
+        self.ask(
+            action,
+            nodes,
+            if noticed.is_some() { " (Enter: it is done, but not noticed.)" } else { " Then press Enter." },
+        );
         let is_script = self.dialogue.is_script;
         let is_noticed = |examiner: &Self| !is_script && noticed.is_some_and(|noticed| noticed(examiner));
         // A backup may take hours, and so may an operator.
@@ -181,9 +185,7 @@ impl<'a> Examiner<'a> {
     /// Keeps the state wherever it outlasts a reset.
     pub fn save(&mut self) -> io::Result<()> {
         self.state.ledgers = self.roll.heard().ledgers.clone();
-        if let Some(current) = &mut self.state.current {
-            current.saved_s = clock::wall_clock_s();
-        }
+        self.state.saved_s = clock::wall_clock_s();
         let text = self.state.encode(&self.site.key);
         self.dialogue.hand_over(&text);
         if self.site.is_image && self.dialogue.is_script { Ok(()) } else { state::store(self.site, &text) }
@@ -223,7 +225,7 @@ impl<'a> Examiner<'a> {
             }
         }
         // The newer the numbers are when the power fails, the more they prove.
-        if current.entry.trial == Trial::PowerLoss && current.entry.seen.dropped.is_empty() {
+        if current.entry.trial == Trial::PowerLoss && !current.entry.seen.dropped.contains(self.site.me) {
             let _ = self.save();
         }
     }

@@ -35,6 +35,7 @@ use site::{AGENT, DIRECTORY, Site};
 use state::{Entry, State};
 
 const LOCK: &str = "/run/quorate/cluster-test.lock";
+const NOT_IN_STRENGTH: &str = "the cluster is not in full strength";
 const REPORT_FILE: &str = "cluster-test.txt";
 /// The time that a script has for an answer without an action, and a node for the removal of the files.
 const SHORT_WAIT: Duration = Duration::from_secs(30);
@@ -86,9 +87,11 @@ impl TestCluster {
             Some(state) => state,
             None => {
                 check_readiness()?;
-                confirm(&site, &trials, "", &mut dialogue)?;
+                if !confirm(&site, &trials, "", &mut dialogue)? {
+                    return Err(Stopped.into());
+                }
                 let run = clock::random_u64() as u32;
-                State { run, waiting: trials, current: None, results: Vec::new(), ledgers: BTreeMap::new() }
+                State { run, saved_s: 0, waiting: trials, current: None, results: Vec::new(), ledgers: BTreeMap::new() }
             }
         };
         let timeout = Duration::from_secs(self.timeout.into());
@@ -128,13 +131,16 @@ fn interrupted(site: &Site, dialogue: &mut Dialogue) -> Result<Option<State>, Fa
                 let damaged = (Exit::No, "The state is damaged, or of another test. Begin the test again.".into());
                 return State::decode(&site.key, &text).map(Some).ok_or(damaged);
             }
-            Some(Answer::Skip(_)) => {}
+            Some(Answer::Skip(_)) => return Ok(None),
             None => return Err((Exit::Timeout, "No script has answered. Without one, leave out --json.".into())),
         }
     }
+    if site.is_image && site.place.service.is_none() && !site.place.open().is_ok_and(|top| top.is_some()) {
+        return Err((Exit::No, format!("{} is not mounted. See `status`.", site.place.mount_point.display())));
+    }
     let Some(state) = state::load(site) else { return Ok(None) };
-    confirm(site, &state.waiting, "A test was interrupted on this node, and now goes on to its report. ", dialogue)?;
-    Ok(Some(state))
+    let preface = "A test was interrupted on this node, and now goes on. Type `skip` for a new test instead. ";
+    Ok(confirm(site, &state.waiting, preface, dialogue)?.then_some(state))
 }
 
 fn check_readiness() -> Result<(), Failure> {
@@ -156,7 +162,8 @@ fn check_readiness() -> Result<(), Failure> {
     Ok(())
 }
 
-fn confirm(site: &Site, trials: &[Trial], preface: &str, dialogue: &mut Dialogue) -> Result<(), Failure> {
+/// False after `skip`.
+fn confirm(site: &Site, trials: &[Trial], preface: &str, dialogue: &mut Dialogue) -> Result<bool, Failure> {
     let Site { cluster, place, .. } = site;
     let mut text = wrapped(format_args!(
         "{preface}All nodes of {} will write to {}. The file systems and services stop for a while in each of these \
@@ -169,10 +176,11 @@ fn confirm(site: &Site, trials: &[Trial], preface: &str, dialogue: &mut Dialogue
         text += "You are asked for each fault. `skip` leaves one out, and Ctrl-C ends the test.\n";
     }
     dialogue.ask("confirm", &(text + "Type the cluster's name to begin:"), Value::Null);
-    if dialogue.answer(Duration::MAX)? != Some(Answer::Done(cluster.name.to_string())) {
-        return Err((Exit::No, format!("The name is {}. Nothing was done.", cluster.name)));
+    match dialogue.answer(Duration::MAX)? {
+        Some(Answer::Done(name)) if name == cluster.name.as_str() => Ok(true),
+        Some(Answer::Skip(_)) => Ok(false),
+        _ => Err((Exit::No, format!("The name is {}. Nothing was done.", cluster.name))),
     }
-    Ok(())
 }
 
 impl Examiner<'_> {
@@ -183,6 +191,11 @@ impl Examiner<'_> {
             self.dialogue.say(&format!("Going on with the trial {}.", current.entry.trial.name()));
             self.go_on(&current)?;
             self.close_trial();
+        } else if !self.state.results.is_empty() {
+            self.recover()?;
+            if !self.seen().came_back {
+                self.leave_out_the_rest(NOT_IN_STRENGTH);
+            }
         } else if let Some(why) = self.await_writers()? {
             return Ok(Some(why));
         }
@@ -204,7 +217,16 @@ impl Examiner<'_> {
     fn await_writers(&mut self) -> Result<Option<String>, Stopped> {
         let (mark, all) = (self.mark(), self.all());
         // The witnesses of a test that was killed have to end first.
-        if self.until("all nodes to write", witness::LEASE + SHORT_WAIT, |it| it.work_since(all, &mark))? {
+        let do_work = self.until("all nodes to write", witness::LEASE + SHORT_WAIT, |it| it.work_since(all, &mark))?;
+        let own = self.site.place.checksum();
+        let strays = self.roll.heard().those(|_, entry| entry.report.as_ref().is_some_and(|it| it.place != own));
+        if !strays.is_empty() {
+            let names = self.names(strays).join(", ");
+            return Ok(Some(format!(
+                "The shared file systems of {names} differ from this node's. See `quorate fs list`."
+            )));
+        }
+        if do_work {
             return Ok(None);
         }
         let (idle, heard) = (all.without(self.writers_since(&mark)), self.roll.heard());
@@ -268,7 +290,7 @@ impl Examiner<'_> {
             return String::new();
         }
         let path = self.site.place.mount_point.join(DIRECTORY);
-        wrapped(format_args!("\n{} could not be removed. The next test removes it.", path.display()))
+        wrapped(format_args!("\n{} could not be removed. You can delete it.", path.display()))
     }
 }
 
@@ -277,7 +299,7 @@ fn reason_to_end(Entry { trial, seen, .. }: &Entry) -> Option<&'static str> {
     if matches!(judge(*trial, seen), Verdict::Fail(failure) if failure.endangers_data()) {
         return Some("further faults could damage data on this storage");
     }
-    (!seen.came_back).then_some("the cluster is not in full strength")
+    (!seen.came_back).then_some(NOT_IN_STRENGTH)
 }
 
 fn conclude(site: &Site, results: &[Entry], leftovers: &str, dialogue: &mut Dialogue) -> Exit {

@@ -78,7 +78,9 @@ fn held(trial: Trial, victims: &str, pause_ms: u32) -> String {
         Trial::Pause | Trial::Network | Trial::StorageCut | Trial::LastNode => format!("fenced, and back: {victims}"),
         Trial::Shutdown => format!("{victims} left in good order, and came back"),
         Trial::StorageRestart => format!("the disk kept its keys, and {victims} stayed fenced"),
-        Trial::PowerLoss => "the cluster started by itself, with all confirmed records".into(),
+        Trial::PowerLoss => "the cluster started by itself, with all confirmed records; the nodes cannot see whether \
+                             the storage had lost power too"
+            .into(),
     }
 }
 

@@ -11,7 +11,6 @@ use super::gap::Gaps;
 use super::site::Site;
 use crate::base::limits::FRAME_BYTES_MAX;
 use crate::base::{Key, NodeId, NodeSet};
-use crate::drv::os::clock;
 use crate::trial::call::{Call, Datagram, Outcome, Report, Task};
 
 const CALL_EVERY: Duration = Duration::from_millis(500);
@@ -41,7 +40,6 @@ pub struct Heard {
     /// Between two records of any nodes, in the whole trial and since its fault was asked for.
     pub waits: Gaps,
     pub stalls: Gaps,
-    last_task: u32,
 }
 
 #[derive(Clone)]
@@ -61,9 +59,7 @@ impl Roll {
         let writers = if site.place.service.is_some() { 1 } else { nodes.len() as u32 };
         let examiner = socket.local_addr()?;
         let call = Call { run, examiner, witness: None, interval_ms: writers * RECORD_EVERY_MS, task: None };
-        // A witness may outlive an examiner, and takes only higher numbers from the next.
-        let last_task = (clock::boottime_ms() / 100) as u32;
-        let heard = Heard { nodes, ledgers, waits: Gaps::new(), stalls: Gaps::new(), last_task };
+        let heard = Heard { nodes, ledgers, waits: Gaps::new(), stalls: Gaps::new() };
         let roll = Roll(Arc::new(Mutex::new(heard)));
         let (theirs, key) = (roll.clone(), site.key.clone());
         std::thread::Builder::new().spawn(move || theirs.call(&socket, &key, &call))?;
@@ -138,9 +134,11 @@ impl Heard {
 
     /// Gives a task to the present witness of a node.
     pub fn give(&mut self, node: NodeId, task: Task) {
-        self.last_task += 1;
         if let Some(entry) = self.nodes.get_mut(&node) {
-            entry.task = entry.witness().map(|witness| (self.last_task, task, witness));
+            // A witness may have had its last task from an earlier examiner.
+            let done = entry.report.as_ref().and_then(|report| report.done.as_ref()).map(|(number, _)| *number);
+            let last = done.max(entry.task.as_ref().map(|(number, ..)| *number)).unwrap_or(0);
+            entry.task = entry.witness().map(|witness| (last + 1, task, witness));
             entry.outcome = None;
         }
     }
@@ -156,7 +154,7 @@ impl Heard {
     }
 
     /// Forgets the gaps between reports, and the stalls.
-    pub fn begin_fault(&mut self) {
+    pub fn forget_gaps(&mut self) {
         self.nodes.values_mut().for_each(|entry| entry.reports = Gaps::new());
         self.stalls = Gaps::new();
     }

@@ -13,7 +13,7 @@ use rustix::io::Errno;
 use crate::api::reply::TestFacts;
 use crate::api::report::Status;
 use crate::api::{Client, Exit, Failure};
-use crate::base::{Key, NodeId};
+use crate::base::{CRC32C, Key, NodeId};
 use crate::cli::config::running;
 use crate::config::Cluster;
 use crate::config::mount::uses_dlm;
@@ -22,6 +22,8 @@ use crate::ui::query::SocketQuery;
 
 /// The directory of the test's files, at the top of the tested file system.
 pub const DIRECTORY: &str = ".quorate-test";
+/// Another test removes the ledgers of an interrupted one after this time.
+pub const KEPT: Duration = Duration::from_secs(24 * 3600);
 /// An agent may be slow while its machine boots.
 pub const AGENT: Client<'static> = Client::new(None).within(Duration::from_secs(10));
 
@@ -72,7 +74,8 @@ pub fn facts() -> Result<TestFacts, Failure> {
 impl Place {
     /// Each node chooses for itself, so that a call cannot make it write anywhere else.
     fn choose(status: &Status, cluster: &Cluster) -> Option<Place> {
-        let shared = status.mounts.iter().filter(|mount| uses_dlm(&mount.kind)).map(|mount| &mount.directory).min();
+        let shared = status.mounts.iter().filter(|mount| uses_dlm(&mount.kind) && mount.state != "unmounted");
+        let shared = shared.map(|mount| &mount.directory).min();
         if let Some(directory) = shared {
             return Some(Place { mount_point: directory.into(), service: None });
         }
@@ -84,6 +87,11 @@ impl Place {
                 _ => None,
             })
         })
+    }
+
+    /// Tells whether two nodes have chosen the same.
+    pub fn checksum(&self) -> u32 {
+        CRC32C.checksum(self.mount_point.as_os_str().as_encoded_bytes())
     }
 
     /// Opens the top of the file system. `None` if it is not mounted here.

@@ -8,8 +8,9 @@ use std::path::Path;
 use base64ct::{Base64, Encoding};
 use serde::{Deserialize, Serialize};
 
-use super::site::{DIRECTORY, Site};
+use super::site::{DIRECTORY, KEPT, Site};
 use crate::base::{Key, NodeId};
+use crate::drv::os::clock;
 use crate::trial::Trial;
 use crate::trial::call::Note;
 use crate::trial::verdict::Observed;
@@ -23,6 +24,8 @@ const PURPOSE: &str = concat!("state of ", env!("CARGO_PKG_VERSION"));
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
     pub run: u32,
+    /// When the state was saved, in seconds since 1970.
+    pub saved_s: u32,
     /// The trials that have not begun.
     pub waiting: Vec<Trial>,
     pub current: Option<Current>,
@@ -47,8 +50,6 @@ pub struct Current {
     pub incarnations: BTreeMap<NodeId, u32>,
     /// The services that have to come back.
     pub services: Vec<String>,
-    /// When the state was saved, in seconds since 1970.
-    pub saved_s: u32,
 }
 
 impl State {
@@ -68,10 +69,11 @@ impl State {
     }
 }
 
-/// The state of a test that was interrupted on this node.
+/// The state of a test that was interrupted on this node, so recently that its ledgers are still there.
 pub fn load(site: &Site) -> Option<State> {
     let path = if site.is_image { site.place.mount_point.join(DIRECTORY) } else { LOCAL_DIRECTORY.into() };
-    State::decode(&site.key, &fs::read_to_string(path.join(FILE)).ok()?)
+    let state = State::decode(&site.key, &fs::read_to_string(path.join(FILE)).ok()?)?;
+    (u64::from(clock::wall_clock_s().saturating_sub(state.saved_s)) < KEPT.as_secs() / 2).then_some(state)
 }
 
 /// Keeps an encoded state on the local disk. An image has only the tested storage, which may be blocked.
@@ -112,10 +114,10 @@ mod tests {
             Observed { nodes: all, victims: all, dropped: all, write_wait_ms: Some(99_999), ..Observed::default() };
         let entry = |trial| Entry { trial, seen: seen.clone(), note: note(&"x".repeat(200)) };
         let incarnations = all.iter().map(|node| (node, u32::MAX)).collect();
-        let current =
-            Current { entry: entry(Trial::PowerLoss), incarnations, services: vec!["web".into()], saved_s: 1 };
+        let current = Current { entry: entry(Trial::PowerLoss), incarnations, services: vec!["web".into()] };
         let state = State {
             run: u32::MAX,
+            saved_s: u32::MAX,
             waiting: Vec::new(),
             current: Some(current),
             results: Trial::ALL.map(entry).into(),

@@ -6,7 +6,6 @@ use super::clients::{Clients, node_named};
 use super::dialogue::{Action, Stopped};
 use super::examiner::{Examiner, Mark};
 use super::gap::Gaps;
-use super::roll;
 use super::site::AGENT;
 use super::state::{Current, Entry};
 use crate::api::Exit;
@@ -19,8 +18,11 @@ use crate::trial::verdict::Observed;
 
 /// The time in which the usual gaps are measured.
 const CALM: Duration = Duration::from_secs(3);
+const CALM_MAX: Duration = Duration::from_secs(20);
 /// The time in which a fault that is said to be done has to show.
 const TRACE_WITHIN: Duration = Duration::from_secs(10);
+
+const CHECKS_MAX: u32 = 3;
 
 type Step<T = ()> = Result<T, Stopped>;
 
@@ -49,9 +51,11 @@ impl Examiner<'_> {
     /// Runs a trial on a cluster in full strength, and leaves its entry in `state.current`.
     pub fn run(&mut self, trial: Trial) -> Step {
         let victims = self.choose_victims(trial)?;
-        self.begin(trial, victims);
+        let services = self.begin(trial, victims);
         if victims.is_empty() {
             self.skip("the cluster can spare no node that writes");
+        } else if self.site.place.service.as_ref().is_some_and(|service| !services.contains(service)) {
+            self.skip("no remaining node could run the service that has the ledgers");
         } else if trial == Trial::PowerLoss && self.site.is_image && !self.dialogue.is_script {
             self.skip("an image needs a script on the host to keep the confirmed numbers");
         } else if let Err(why) = self.save() {
@@ -79,6 +83,7 @@ impl Examiner<'_> {
     /// Ends the trial that was under way when an earlier examiner stopped.
     pub fn go_on(&mut self, current: &Current) -> Step {
         let Entry { trial, seen, .. } = &current.entry;
+        let saved_s = self.state.saved_s;
         self.clients.watch(&self.site.cluster, &current.services, false);
         if *trial != Trial::PowerLoss {
             self.skip("the test was interrupted");
@@ -92,7 +97,7 @@ impl Examiner<'_> {
         let mark = self.mark();
         let is_back = |examiner: &Self| !examiner.writers_since(&mark).is_empty();
         self.until("the first write", self.timeout, is_back)?;
-        let wait_ms = || clock::wall_clock_s().saturating_sub(current.saved_s).saturating_mul(1000);
+        let wait_ms = || clock::wall_clock_s().saturating_sub(saved_s).saturating_mul(1000);
         let write_wait_ms = wait_ms();
         self.recover()?;
         self.seen().write_wait_ms = Some(write_wait_ms);
@@ -128,7 +133,8 @@ impl Examiner<'_> {
         Ok(owner_of(service).into_iter().filter(|owner| others.contains(*owner)).collect())
     }
 
-    fn begin(&mut self, trial: Trial, victims: NodeSet) {
+    /// Returns the services that have to outlast the trial.
+    fn begin(&mut self, trial: Trial, victims: NodeSet) -> Vec<String> {
         self.look();
         let lost = if trial.is_gentle() || trial == Trial::PowerLoss { NodeSet::EMPTY } else { victims };
         let services = Clients::expected(&self.site.cluster, &AGENT.report().unwrap_or_default(), lost);
@@ -136,34 +142,41 @@ impl Examiner<'_> {
         let seen = Observed { nodes: self.all(), victims, ..Observed::default() };
         let incarnations = self.sight.incarnations.clone();
         let entry = Entry { trial, seen, note: Note::new() };
-        self.state.current = Some(Current { entry, incarnations, services, saved_s: 0 });
+        self.state.current = Some(Current { entry, incarnations, services: services.clone() });
         self.roll.heard().waits = Gaps::new();
+        services
     }
 
-    /// A fault that no node may fail by. Its trace is a gap that stands out from those before it.
+    /// A fault that no node may fail by. Its trace is a gap that stands out from those before and after it.
     fn gentle_fault(&mut self, action: Action, nodes: NodeSet) -> Step {
         let present = self.sight.members;
-        self.roll.heard().begin_fault();
-        self.until("", CALM, |_| false)?;
-        let usual_pause_ms = self.roll.heard().pause_ms(present);
-        let usual_stall_ms = self.roll.heard().stalls.longest_ms();
-        self.roll.heard().begin_fault();
+        self.measure_calm(present, CALM)?;
+        let asked = Instant::now();
         if !self.have(action, nodes, None)? {
             return Ok(());
         }
         let mark = self.mark();
         let has_ended = |examiner: &Self| examiner.work_since(present, &mark) || examiner.sight.members != present;
         self.until("the writes to go on", self.timeout, has_ended)?;
-        // A node that has lost its key notices that at its next look at the disk.
-        self.until("", CALM.max(Duration::from_millis(self.site.cluster.timing.disk_interval_ms.into()) * 2), |_| {
-            false
-        })?;
-        let roll = self.roll.clone();
-        let (heard, seen) = (roll.heard(), self.seen());
-        seen.pause.longest_ms = heard.pause_ms(nodes);
-        seen.pause.usual_ms = heard.pause_ms(present.without(nodes)).max(usual_pause_ms);
-        seen.stall.longest_ms = heard.stalls.longest_ms();
-        seen.stall.usual_ms = usual_stall_ms;
+        let pause_ms = self.roll.heard().pause_ms(nodes);
+        let stall_ms = self.roll.heard().stalls.longest_ms();
+        let others_ms = self.roll.heard().pause_ms(present.without(nodes));
+        self.seen().pause.longest_ms = pause_ms;
+        self.seen().stall.longest_ms = stall_ms;
+        self.seen().pause.raise_usual(others_ms);
+        // A node that has lost its key notices that at its next look at the disk. And a long wait meets longer gaps.
+        let looks = 2 * Duration::from_millis(self.site.cluster.timing.disk_interval_ms.into());
+        self.measure_calm(present, asked.elapsed().min(CALM_MAX).max(CALM).max(looks))
+    }
+
+    fn measure_calm(&mut self, nodes: NodeSet, time: Duration) -> Step {
+        self.roll.heard().forget_gaps();
+        self.until("the usual gaps to show", time, |_| false)?;
+        let pause_ms = self.roll.heard().pause_ms(nodes);
+        let stall_ms = self.roll.heard().stalls.longest_ms();
+        self.seen().pause.raise_usual(pause_ms);
+        self.seen().stall.raise_usual(stall_ms);
+        self.roll.heard().forget_gaps();
         Ok(())
     }
 
@@ -180,18 +193,28 @@ impl Examiner<'_> {
         if self.seen().are_fenced {
             let (mark, others) = (self.mark(), self.all().without(victims));
             let go_on = |examiner: &Self| examiner.work_since(others, &mark);
-            self.seen().went_on = self.until("the other nodes to go on", self.timeout, go_on)?;
+            self.seen().went_on = Some(self.until("the other nodes to go on", self.timeout, go_on)?);
             self.seen().have_left = have_left(victims, asked);
         }
-        if trial == Trial::StorageRestart && self.seen().went_on {
+        if trial == Trial::StorageRestart && self.seen().went_on == Some(true) {
             self.gentle_fault(Action::RestartStorage, NodeSet::EMPTY)?;
         }
         let are_back = |examiner: &Self| victims.is_subset(examiner.sight.members) && have_dropped(examiner);
-        let has_forgotten = self.seen().forgot_keys || self.seen().key_returned;
-        for action in if has_forgotten { safe_end(trial) } else { end.into_iter().collect() } {
+        let actions = if self.is_fence_proven() { end.into_iter().collect() } else { safe_end(trial) };
+        if trial == Trial::Pause && actions.len() > 1 {
+            self.dialogue
+                .say("  The node is not resumed, because fenced-write has not proven that the disk refuses it.");
+        }
+        for action in actions {
             self.have(action, victims, (action != Action::PowerOff).then_some(&are_back))?;
         }
         Ok(())
+    }
+
+    /// True if the disk has refused a fenced write in this test, and has not forgotten its keys since.
+    fn is_fence_proven(&mut self) -> bool {
+        let has_refused = self.state.results.iter().any(|entry| entry.seen.fenced_write == Some(Outcome::Refused));
+        has_refused && !self.seen().forgot_keys && !self.seen().key_returned
     }
 
     fn dropped(&self) -> NodeSet {
@@ -246,12 +269,21 @@ impl Examiner<'_> {
         Ok(())
     }
 
+    /// A service may take the file system away from the node that checks, so another one then tries.
     fn check_ledgers(&mut self) -> Step {
-        let recent = |_, entry: &roll::Entry| entry.wrote.is_some_and(|at| at.elapsed() < TRACE_WITHIN);
-        let writers = self.roll.heard().those(recent).intersection(self.sight.members);
-        let Some(checker) = writers.iter().max_by_key(|node| self.roll.heard().nodes[node].wrote) else {
-            return Ok(());
-        };
+        for _ in 0..CHECKS_MAX {
+            let mark = self.mark();
+            self.until("", TRACE_WITHIN, |examiner| !examiner.writers_since(&mark).is_empty())?;
+            let Some(checker) = self.writers_since(&mark).first() else { continue };
+            self.seen().check = self.check_on(checker)?.filter(|outcome| *outcome != Outcome::Absent);
+            if self.seen().check.is_some() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_on(&mut self, checker: NodeId) -> Step<Option<Outcome>> {
         let ledgers: Vec<Ledger> =
             self.roll.heard().ledgers.iter().map(|(id, confirmed)| Ledger { id: *id, confirmed: *confirmed }).collect();
         let mut lost = 0;
@@ -259,23 +291,19 @@ impl Examiner<'_> {
             let task = Task::Check(chunk.iter().copied().collect());
             match self.task("the check of the ledgers", checker, task, self.timeout)? {
                 Some(Outcome::Lost(count)) => lost += count,
-                other if lost == 0 => {
-                    self.seen().check = other;
-                    return Ok(());
-                }
+                other if lost == 0 => return Ok(other),
                 _ => break,
             }
         }
-        self.seen().check = Some(Outcome::Lost(lost));
-        Ok(())
+        Ok(Some(Outcome::Lost(lost)))
     }
 }
 
-/// True if each of these nodes has left by itself since then.
-fn have_left(nodes: NodeSet, since: Instant) -> bool {
-    let Ok(Fences { fences }) = AGENT.report() else { return false };
+/// Whether each of these nodes has left by itself since then.
+fn have_left(nodes: NodeSet, since: Instant) -> Option<bool> {
+    let Fences { fences } = AGENT.report().ok()?;
     let recent = || fences.iter().filter(|fence| u128::from(fence.ms_ago) <= since.elapsed().as_millis());
-    nodes.iter().all(|node| recent().any(|fence| fence.node == node.get() && fence.why == "left"))
+    Some(nodes.iter().all(|node| recent().any(|fence| fence.node == node.get() && fence.why == "left")))
 }
 
 #[cfg(test)]

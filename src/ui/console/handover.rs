@@ -64,6 +64,11 @@ impl Console {
         self.prompt();
     }
 
+    /// A logout would hide the test's requests, and leave a node paused.
+    pub(super) fn defers_logout(&self) -> bool {
+        self.is_in_shell() && self.handed_to() != "shell"
+    }
+
     pub(super) fn hand_over(&mut self, line: Line) {
         let is_shell = line == "shell";
         let mut text = Wrap::new(&mut self.output, 0);
@@ -89,7 +94,10 @@ impl Console {
     }
 
     pub(super) fn type_into_shell(&mut self, byte: u8) {
-        if let Some(login) = &mut self.login {
+        // A test outlasts the time limit, but whoever then ends it must not find the console open.
+        if let Some(login) = &mut self.login
+            && login.deadline_ms().is_none_or(|deadline_ms| self.now_ms < deadline_ms)
+        {
             login.touched_ms = self.now_ms;
         }
         if let Some(handover) = &mut self.handover {

@@ -155,7 +155,8 @@ impl Console {
         if self.output.waits_for_key() && now_ms >= self.touched_ms + PAGER_MS_MAX {
             self.output.give_up(false);
         }
-        if let Some(login) = &mut self.login
+        if !self.defers_logout()
+            && let Some(login) = &mut self.login
             && login.deadline_ms().is_some_and(|deadline_ms| now_ms >= deadline_ms)
         {
             let idle_s = login.idle_ms / 1000;
@@ -182,7 +183,10 @@ impl Console {
             Mode::Watch { next_ms, .. } => Some(next_ms),
             _ => self.output.waits_for_key().then_some(self.touched_ms + PAGER_MS_MAX),
         };
-        shell_ms.into_iter().chain(self.login.as_ref().and_then(Login::deadline_ms)).min()
+        shell_ms
+            .into_iter()
+            .chain(self.login.as_ref().filter(|_| !self.defers_logout()).and_then(Login::deadline_ms))
+            .min()
     }
 
     /// Processes typed bytes up to the end of a line. Returns the number of bytes consumed and the query parsed from

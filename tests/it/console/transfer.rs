@@ -115,6 +115,18 @@ fn an_image_without_a_shell_runs_the_test_and_nothing_else() {
     type_in(&mut console, "quorate cluster test --only pause\r");
     assert!(console.is_in_shell());
     assert_eq!(console.handed_to(), "cluster test --only pause");
+    console.end_shell();
+    console.lock(60_000);
+    type_in(&mut console, "password\r");
+    assert!(console.take_password(&mut Default::default()));
+    console.judge(true);
+    type_in(&mut console, "cluster test\r");
+    console.tick(70_000);
+    assert!(console.is_in_shell() && console.deadline_ms().is_none(), "the logout has hidden the test");
+    type_in(&mut console, "\x03");
+    console.end_shell();
+    console.tick(70_001);
+    assert!(console.is_locked(), "a passer-by has got the console");
 }
 
 #[test]

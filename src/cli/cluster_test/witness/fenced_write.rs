@@ -21,7 +21,7 @@ use crate::cli::cluster_test::site::{AGENT, Directory, Site};
 use crate::cli::disk::pr;
 use crate::drv::disk::block::{Access, AlignedBuf, BlockFile};
 use crate::drv::os::boot::resolve_device;
-use crate::drv::os::clock;
+use crate::drv::os::{clock, process};
 use crate::drv::sys;
 use crate::resource::cgroup::Cgroup;
 use crate::trial::call::Outcome;
@@ -105,6 +105,8 @@ pub fn attempt(site: &Site, top: &Directory, tell: impl FnOnce(Outcome)) -> Resu
     let timing = &site.cluster.timing;
     let tolerated_ms = timing.suspect_ms().max(timing.max_learned_pause_ms.unwrap_or(0).into());
     let deadline = Instant::now() + Duration::from_millis(tolerated_ms + 2 * u64::from(timing.fence_timeout_ms));
+    // Only this process thaws the agent.
+    let _ = process::oom_score(-1000);
     let _frozen = Cgroup::freeze_parent().map_err(|why| format!("cannot freeze the agent: {why}"))?;
     while !disks.iter().all(has_fenced) {
         if Instant::now() >= deadline {

@@ -1,12 +1,12 @@
 //! The ledgers: one file for each witness, in which every record has its own place and content.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 
 use rustix::fs::{Advice, fadvise};
 
-use crate::cli::cluster_test::site::Directory;
+use crate::cli::cluster_test::site::{DIRECTORY, Directory, KEPT};
 use crate::trial::call::Ledger;
 
 const RECORD_BYTES: usize = 32;
@@ -60,6 +60,24 @@ pub fn count_lost(top: &Directory, run: u32, ledgers: &[Ledger]) -> io::Result<u
     Ok(lost)
 }
 
+/// Removes the files of this test and of abandoned ones. Without its ledgers, a test that was interrupted on another
+/// node would go on to blame the disk.
+pub fn remove(top: &Directory, run: u32) -> io::Result<()> {
+    let directory = top.of_test()?;
+    for entry in fs::read_dir(directory.path(""))? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let is_of_another = name.starts_with("ledger-") && !name.starts_with(&format!("ledger-{run:08x}"));
+        if !is_of_another || entry.metadata()?.modified()?.elapsed().is_ok_and(|age| age > KEPT) {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    match fs::remove_dir(top.path(DIRECTORY)) {
+        Err(error) if error.kind() != io::ErrorKind::DirectoryNotEmpty => Err(error),
+        _ => top.0.sync_all(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -79,6 +97,9 @@ mod tests {
         append(&top, 1, Ledger { id: 7, confirmed: 10 }).unwrap();
         file.write_all_at(b"x", 0).unwrap();
         assert_eq!(lost(7, 11), 3);
-        std::fs::remove_dir_all(path).unwrap();
+        remove(&top, 2).unwrap();
+        assert_eq!(lost(7, 11), 3, "another test has removed the ledger");
+        remove(&top, 1).unwrap();
+        fs::remove_dir(path).unwrap();
     }
 }

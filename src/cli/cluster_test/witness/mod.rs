@@ -9,13 +9,13 @@ mod ledger;
 use std::fmt::Display;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use std::{fs, io, thread};
+use std::{io, thread};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{SendFlags, sendto};
 use rustix::stdio::{stdin, stdout};
 
-use super::site::{DIRECTORY, Site};
+use super::site::Site;
 use crate::api::Exit;
 use crate::base::limits::FRAME_BYTES_MAX;
 use crate::drv::os::{clock, process};
@@ -47,7 +47,8 @@ pub fn serve() -> Exit {
     process::favour_thread();
     let Ok(site) = Site::learn() else { return Exit::No };
     let ledger = Ledger { id: clock::random_u64() as u32, confirmed: 0 };
-    let report = Report { run: 0, node: site.me, serial: 0, ledger, trouble: None, done: None };
+    let report =
+        Report { run: 0, node: site.me, place: site.place.checksum(), serial: 0, ledger, trouble: None, done: None };
     // The worker cannot be joined while the file system is blocked.
     let witness = &*Box::leak(Box::new(Witness {
         site,
@@ -72,7 +73,7 @@ impl Witness {
     fn talk(&self) {
         let mut called = Instant::now();
         loop {
-            let heard = self.next_call();
+            let Ok(heard) = self.next_call() else { return };
             let mut desk = self.desk();
             if let Some(call) = &heard {
                 let is_other_test = desk.call.as_ref().is_some_and(|own| own.run != call.run);
@@ -85,7 +86,10 @@ impl Witness {
                 }
             }
             // No call comes through a frozen agent.
-            if called.elapsed() > LEASE && !desk.is_in_task {
+            if desk.is_in_task {
+                called = Instant::now();
+            }
+            if called.elapsed() > LEASE {
                 return;
             }
             if let Some((run, examiner)) = desk.call.as_ref().or(heard.as_ref()).map(|call| (call.run, call.examiner)) {
@@ -97,13 +101,17 @@ impl Witness {
         }
     }
 
-    /// Waits for a call until the next report is due.
-    fn next_call(&self) -> Option<Call> {
-        let timeout = Timespec::try_from(REPORT_EVERY).ok()?;
-        poll(&mut [PollFd::new(&stdin(), PollFlags::IN)], Some(&timeout)).ok().filter(|ready| *ready > 0)?;
+    /// Waits for a call until the next report is due. Fails once the agent is gone.
+    fn next_call(&self) -> io::Result<Option<Call>> {
+        let timeout = Timespec::try_from(REPORT_EVERY).ok();
+        if !poll(&mut [PollFd::new(&stdin(), PollFlags::IN)], timeout.as_ref()).is_ok_and(|ready| ready > 0) {
+            return Ok(None);
+        }
         let mut datagram = [0; FRAME_BYTES_MAX];
-        let length = rustix::io::read(stdin(), &mut datagram).ok()?;
-        Call::open(&self.site.key, &datagram[..length])
+        match rustix::io::read(stdin(), &mut datagram)? {
+            0 => Err(io::ErrorKind::UnexpectedEof.into()),
+            length => Ok(Call::open(&self.site.key, &datagram[..length])),
+        }
     }
 
     fn work(&self) {
@@ -148,13 +156,10 @@ impl Witness {
                 thread::sleep(LAST_REPORTS);
             })?,
             (Task::Remove, Some(top)) => {
-                // A directory that is not the test's own stays.
-                top.of_test()?;
-                fs::remove_dir_all(top.path(DIRECTORY))?;
-                top.0.sync_all()?;
+                ledger::remove(&top, run)?;
                 tell(Outcome::Removed);
             }
-            (_, None) => return Err(not_mounted().into()),
+            (_, None) => tell(Outcome::Absent),
         }
         Ok(())
     }
