@@ -8,6 +8,7 @@ pub mod build;
 pub mod config;
 mod git;
 pub mod image;
+pub mod kit;
 pub mod package;
 pub mod paths;
 pub mod process;

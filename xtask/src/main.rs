@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use argh::FromArgs;
 use xtask::package::{deb, manual, rpm};
 use xtask::tools::{explore, fuzz, lab, model, mutate, page, sim};
-use xtask::{build, image, process, release, test};
+use xtask::{build, image, kit, process, release, test};
 
 /// Build quorate, create images, and run clusters of real VMs.
 #[derive(FromArgs)]
@@ -24,6 +24,7 @@ enum Command {
     Explore(explore::Explore),
     Fuzz(fuzz::Fuzz),
     Image(image::Image),
+    Kit(kit::Kit),
     Manual(manual::Manual),
     Model(model::Model),
     Mutate(mutate::Mutate),
@@ -44,6 +45,7 @@ fn main() -> ExitCode {
         Command::Explore(explore) => explore.run(),
         Command::Fuzz(fuzz) => fuzz.run(),
         Command::Image(image) => image.run(),
+        Command::Kit(kit) => kit.run(),
         Command::Manual(manual) => manual.run(),
         Command::Model(model) => model.run(),
         Command::Mutate(mutate) => mutate.run(),
