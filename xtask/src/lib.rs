@@ -12,6 +12,8 @@ pub mod kit;
 pub mod package;
 pub mod paths;
 pub mod process;
+pub mod qemu;
 pub mod release;
 pub mod test;
 pub mod tools;
+pub mod wait;

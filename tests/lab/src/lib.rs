@@ -13,6 +13,7 @@ pub mod machines;
 pub mod splits;
 pub mod story;
 pub mod vm;
-pub mod wait;
 pub mod watch;
 pub mod writes;
+
+pub use xtask::wait;

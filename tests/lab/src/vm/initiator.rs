@@ -3,6 +3,7 @@
 use anyhow::Result;
 use serde_json::json;
 use xtask::board::Board;
+use xtask::qemu::{iscsi_drive, shared_disk};
 
 use super::qemu::Vm;
 use super::target;
@@ -45,19 +46,8 @@ impl Disk {
 
     fn attach(&self, vm: &mut Vm) {
         let Self { name, portal, iqn, lun, initiator, place: (id, guest_lun) } = self;
-        let drive = format!(
-            "if=none,id={name},format=raw,file.driver=iscsi,file.transport=tcp,file.portal={portal},file.target={iqn},\
-             file.lun={lun},file.initiator-name={initiator},file.header-digest=none"
-        );
-        vm.add(&["-drive", &drive]);
-        // scsi-block passes the guest's commands to the target unchanged, which scsi-hd does not. share-rw: QEMU would
-        // otherwise lock a disk that others write. report: QEMU would mistake an out-of-range block for a full disk and
-        // stop the machine.
-        let disk = format!(
-            "scsi-block,id=disk-{name},drive={name},bus=shared.0,scsi-id={id},lun={guest_lun},\
-             share-rw=on,rerror=report,werror=report"
-        );
-        vm.add(&["-device", &disk]);
+        vm.add(&["-drive", &iscsi_drive(name, portal, iqn, *lun, initiator)]);
+        vm.add(&["-device", &shared_disk(name, *id, *guest_lun)]);
     }
 
     /// Lets the guest's own initiator reach the disk, from 10.0.2.15 on the card enp0s16. The serial number of the

@@ -11,10 +11,10 @@ pub mod lab;
 pub mod line;
 pub mod node;
 pub mod qemu;
-mod qmp;
 pub mod relay;
 pub mod router;
 pub mod shell;
 pub mod switch;
 pub mod target;
-pub mod toolbox;
+
+pub use xtask::qemu::toolbox;

@@ -13,42 +13,18 @@ use xtask::board::{Board, Firmware};
 use xtask::image::kernel::Kernel;
 use xtask::paths::RunDir;
 use xtask::process::{self, Process};
+pub use xtask::qemu::Accelerator;
+use xtask::qemu::machine;
+use xtask::qemu::qmp::Qmp;
 
 use super::console::{self, Console};
 use super::distro::Installed;
-use super::qmp::Qmp;
 use super::switch;
 use crate::machines::BOOT_WITHIN;
 use crate::wait;
 
 /// The timeout for a new QEMU to open its monitor.
 const MONITOR_WITHIN: Duration = Duration::from_secs(30);
-
-/// How the guest's instructions are executed.
-#[derive(Clone, Copy, Debug)]
-pub enum Accelerator {
-    Kvm,
-    Emulation,
-}
-
-impl Accelerator {
-    /// KVM if requested, or if the host has KVM on real hardware.
-    ///
-    /// The existence of /dev/kvm is not sufficient: on some para-virtualised hosts it can be opened and creates VMs,
-    /// but an ordinary kernel hangs in them at once. The modules for real hardware tell the difference.
-    pub fn choose(kvm: bool) -> Self {
-        let hardware = ["kvm_intel", "kvm_amd"].iter().any(|module| Path::new("/sys/module").join(module).exists());
-        if kvm || (hardware && Path::new("/dev/kvm").exists()) { Self::Kvm } else { Self::Emulation }
-    }
-
-    fn argument(self) -> &'static str {
-        match self {
-            Self::Kvm => "kvm",
-            // One thread per virtual processor, so that device emulation runs in parallel.
-            Self::Emulation => "tcg,thread=multi",
-        }
-    }
-}
 
 /// A VM, running or not. Dropping it kills it.
 pub struct Vm {
@@ -144,27 +120,10 @@ impl Vm {
             qmp: Mutex::default(),
             cursor: Mutex::default(),
         };
-        // Only the listed devices: no VGA, floppy or CD that the guest would find and wait for.
-        vm.add(&["-nodefaults", "-no-user-config", "-display", "none"]);
-        vm.add(&["-name", name]);
-        board.machine.model.iter().for_each(|model| vm.add(&["-machine", model]));
-        vm.add(&["-accel", accelerator.argument()]);
-        let processor = match accelerator {
-            Accelerator::Kvm => "host",
-            // Without rdrand the guest waits seconds for random numbers, on a busy host longer than the watchdog's
-            // timeout.
-            Accelerator::Emulation => "qemu64,+rdrand",
-        };
-        vm.add(&["-cpu", processor]);
-        vm.add(&["-m", &format!("{}M", board.machine.memory_mib)]);
-        vm.add(&["-smp", &board.machine.processors.to_string()]);
+        vm.arguments = machine(name, board, accelerator);
         vm.add(&["-qmp", &format!("unix:{},server=on,wait=off", vm.monitor.display())]);
         // signal=off: a typed Ctrl-C goes to the guest.
         vm.add(&["-chardev", "stdio,id=console,signal=off", "-serial", "chardev:console"]);
-        if let Some(watchdog) = &board.watchdog {
-            watchdog.device.iter().for_each(|device| vm.add(&["-device", device]));
-            watchdog.action.iter().for_each(|action| vm.add(&["-action", &format!("watchdog={action}")]));
-        }
         vm
     }
 

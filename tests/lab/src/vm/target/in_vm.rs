@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use xtask::qemu::toolbox::TARGET_SETUP;
 
 use super::Place;
 use crate::disk_file;
@@ -12,16 +13,6 @@ use crate::vm::qemu::Vm;
 use crate::vm::toolbox;
 
 pub const READY_WITHIN: Duration = Duration::from_secs(90);
-
-const PREPARE: &str = r#"set -e
-ip link set lo up
-ip link set eth0 up
-ip addr add 10.0.2.15/24 dev eth0
-mount -t configfs configfs /sys/kernel/config
-disk_with() { for disk in /sys/block/vd*; do
-    [ "$(cat $disk/serial)" = $1 ] && echo "/dev/${disk##*/}"
-done; }
-"#;
 
 /// Boots the VM, and waits until `script` has configured a target on the guest's port 3260. The script finds
 /// each of the `disks`, a name and a file, with `disk_with NAME`.
@@ -38,7 +29,7 @@ pub fn start(
         place.board,
         place.kernel,
         &[&["virtio_blk"], modules].concat(),
-        &format!("{PREPARE}{script}set +e\n"),
+        &format!("{TARGET_SETUP}{script}set +e\n"),
         &initrd,
     )?;
     let mut vm = Vm::describe(name, place.board, place.kernel, &initrd, &[], place.accelerator, place.run);

@@ -5,16 +5,20 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use serde_json::json;
 use xtask::process;
+use xtask::qemu::lio;
 
 use super::{DiskFile, Lun, Place, in_vm, iqn};
 use crate::machines::ANSWER_WITHIN;
 use crate::vm::node::Node;
 
-/// Without crc32c_generic every login fails: iscsi_target_mod requests it from the crypto layer, and there is no
-/// modprobe to load it.
-const MODULES: &[&str] = &["crc32c_generic", "target_core_iblock", "target_core_file", "iscsi_target_mod", "ext4"];
 /// The size of the disk on which the machine keeps its APTPL files.
 const SYSTEM_BYTES: u64 = 16 << 20;
+
+/// See [`Lio::disguise`].
+const DISGUISE: &str = "if [ -e /etc/target/disguised ]; then
+    echo 0xe843b6 > $store/wwn/company_id
+    echo NULL > $store/alua_lu_gp
+fi";
 
 /// The machine in which LIO runs.
 pub struct Lio<'a>(pub(in crate::vm) &'a Node);
@@ -107,54 +111,21 @@ pub fn start(place: &Place<'_>, port: u16, luns: &[Lun]) -> Result<Node> {
     let system = DiskFile::create(place.run.file("lio-system.disk"), SYSTEM_BYTES)?.path;
     process::run(Command::new("/sbin/mke2fs").args(["-q", "-t", "ext4"]).arg(&system))?;
     let disks: Vec<_> = luns.iter().map(Lun::disk).chain([("system", system.as_path())]).collect();
-    in_vm::start("lio", place, port, &disks, MODULES, &setup(luns))
+    in_vm::start("lio", place, port, &disks, lio::MODULES, &setup(luns))
 }
 
 /// The shell script that configures the target through configfs.
 fn setup(luns: &[Lun]) -> String {
-    let iqn = iqn();
-    let mut script = format!(
-        r#"
+    let mut script = r#"
 # LIO keeps its APTPL files here, and never syncs them. By default ext4 would do that within 5 s. The long interval
 # lets a scenario decide whether a power cut comes before or after it.
 mkdir -p /etc/target
 mount -t ext4 -o commit=3600 $(disk_with system) /etc/target
-mkdir -p /etc/target/pr
-target=/sys/kernel/config/target
-echo /etc/target > $target/dbroot
-group=$target/iscsi/{iqn}/tpgt_1
-mkdir -p $target/iscsi/{iqn}
-mkdir -p $group
 "#
-    );
+    .to_owned();
+    script += &lio::target(&iqn());
     for lun in luns {
-        let Lun { name, number, .. } = lun;
-        let serial = lun.serial();
-        script += &format!(
-            r#"
-mkdir -p $target/core/iblock_{number}/{name}
-store=$target/core/iblock_{number}/{name}
-echo udev_path=$(disk_with {name}) > $store/control
-echo 1 > $store/enable
-echo {serial} > $store/wwn/vpd_unit_serial
-if [ -e /etc/target/disguised ]; then
-    echo 0xe843b6 > $store/wwn/company_id
-    echo NULL > $store/alua_lu_gp
-fi
-# As rtslib does for targetcli: each registration of the file is one write, its lines joined by commas.
-cat /etc/target/pr/aptpl_{serial} 2>/dev/null | while read -r line; do case $line in
-    PR_REG_START:*) fields=;;
-    PR_REG_END:*) echo -n "${{fields#,}}" > $store/pr/res_aptpl_metadata;;
-    *) fields=$fields,$line;;
-esac; done
-mkdir -p $group/lun/lun_{number}
-ln -s $store $group/lun/lun_{number}/store
-for initiator in $(sort -u /etc/target/acls 2>/dev/null); do
-    mkdir -p $group/acls/$initiator/lun_{number}
-    ln -s $group/lun/lun_{number} $group/acls/$initiator/lun_{number}/lun
-done
-"#
-        );
+        script += &lio::export(lun.name, lun.number, &lun.serial(), DISGUISE);
     }
     script += r#"
 # Any initiator may come, write, and is remembered with its registrations when it logs in again.

@@ -3,11 +3,11 @@
 
 use std::path::Path;
 
+use crate::board::Board;
+use crate::image::cpio::Archive;
+use crate::image::extras::Extras;
+use crate::image::kernel::Kernel;
 use anyhow::Result;
-use xtask::board::Board;
-use xtask::image::cpio::Archive;
-use xtask::image::extras::Extras;
-use xtask::image::kernel::Kernel;
 
 /// The console message after which the shell accepts commands.
 pub const READY: &str = "toolbox ready";
@@ -44,6 +44,17 @@ if grep -q quorate.node= /proc/cmdline; then
     ip link set eth0 up
     ip addr add "10.0.0.$(word quorate.node)/24" dev eth0
 fi
+"#;
+
+/// Begins the setup of a target on QEMU's `user` network. `disk_with NAME` finds a virtio disk by its serial number.
+pub const TARGET_SETUP: &str = r#"set -e
+ip link set lo up
+ip link set eth0 up
+ip addr add 10.0.2.15/24 dev eth0
+mount -t configfs configfs /sys/kernel/config
+disk_with() { for disk in /sys/block/vd*; do
+    [ "$(cat $disk/serial)" = $1 ] && echo "/dev/${disk##*/}"
+done; }
 "#;
 
 /// The setup script of a guest with these LUNs.
