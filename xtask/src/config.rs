@@ -27,7 +27,7 @@ impl Source {
             bail!("there is no configuration at {}; the configurations are in configs/", path.display());
         }
         let mut text = fs::read_to_string(&path)?;
-        for (example, file) in [(hex(EXAMPLE_KEY), "cluster.key"), (hex(EXAMPLE_SIGNING_KEY), "qdisk.key")] {
+        for (example, file) in [(hex(&EXAMPLE_KEY), "cluster.key"), (hex(&EXAMPLE_SIGNING_KEY), "qdisk.key")] {
             if text.contains(&example) {
                 text = text.replace(&example, &own_key(file)?);
             }
@@ -55,7 +55,7 @@ fn own_key(file: &str) -> Result<String> {
         fs::create_dir_all(paths::target())?;
         // Readable only by its owner, and created atomically in case another process generates a key at the same time.
         let mut drawn = tempfile::NamedTempFile::new_in(paths::target())?;
-        drawn.write_all(hex([(); 32].map(|()| clock::random_u64() as u8)).as_bytes())?;
+        drawn.write_all(random_hex::<32>().as_bytes())?;
         match drawn.persist_noclobber(&path) {
             Ok(_) => println!("key:       {} (created, replaces the example key)", path.display()),
             Err(other) => ensure!(path.exists(), other),
@@ -64,8 +64,17 @@ fn own_key(file: &str) -> Result<String> {
     Ok(fs::read_to_string(&path)?)
 }
 
-fn hex(key: [u8; 32]) -> String {
-    key.iter().map(|byte| format!("{byte:02x}")).collect()
+/// Bytes from the kernel's random number generator.
+pub fn random_bytes<const BYTES: usize>() -> [u8; BYTES] {
+    [(); BYTES].map(|()| clock::random_u64() as u8)
+}
+
+pub fn random_hex<const BYTES: usize>() -> String {
+    hex(&random_bytes::<BYTES>())
+}
+
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use fs_err as fs;
 use quorate::cli::SHUTDOWN_TOOLS;
 use quorate::config::service::Kind;
@@ -33,6 +33,9 @@ const GFS2_PACKAGES: [&str; 1] = ["gfs2-utils"];
 /// LVM, and those of its libraries that a minimal Debian lacks.
 const LVM_PACKAGES: [&str; 8] =
     ["lvm2", "dmsetup", "libdevmapper1.02.1", "libdevmapper-event1.02.1", "libaio1", "libedit2", "libbsd0", "libmd0"];
+
+/// Tells the user how to add the file with this absolute path to the image.
+pub type Advice<'a> = &'a dyn Fn(&str) -> String;
 
 /// Additions to an image.
 #[derive(Clone, Debug, Default)]
@@ -105,7 +108,7 @@ impl Extras {
     }
 
     /// Adds files of this machine under these paths, and then the libraries that they need and that are not among them.
-    pub fn with_added(mut self, files: &[(&str, &Path)]) -> Result<Self> {
+    pub fn with_added(mut self, files: &[(&str, &Path)], advice: Advice<'_>) -> Result<Self> {
         for (path, file) in files {
             self = self.with_program(path.trim_start_matches('/'), file);
         }
@@ -117,11 +120,9 @@ impl Extras {
                 if self.files.iter().any(|added| Path::new(&added.path).ends_with(name)) {
                     continue;
                 }
-                ensure!(
-                    !line.contains("not found"),
-                    "{} needs {name}; add it with `--add /lib/{name}=FILE`",
-                    file.display()
-                );
+                if line.contains("not found") {
+                    bail!("{} needs {name}; {}", file.display(), advice(&format!("/lib/{name}")));
+                }
                 for library in line.split_whitespace().filter(|word| word.starts_with('/')) {
                     self = self.with_program(&library[1..], Path::new(library));
                 }
@@ -288,7 +289,7 @@ mod tests {
     #[test]
     fn a_program_brings_its_libraries() {
         let files = [("/bin/web", Path::new("/bin/ls")), ("/etc/motd", Path::new("/etc/passwd"))];
-        let extras = Extras::default().with_added(&files).unwrap();
+        let extras = Extras::default().with_added(&files, &super::super::add_option).unwrap();
         assert!(extras.has("/bin/web") && extras.has("/etc/motd") && extras.has("/lib64/ld-linux-x86-64.so.2"));
         assert_eq!(extras.files.iter().filter(|file| file.path.ends_with("/libc.so.6")).count(), 1);
     }

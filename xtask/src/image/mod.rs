@@ -25,7 +25,7 @@ use quorate::config::service::in_network;
 use quorate::config::{Cluster, Node};
 
 use self::cpio::Archive;
-use self::extras::Extras;
+use self::extras::{Advice, Extras};
 use self::kernel::Kernel;
 use crate::board::{Board, Format};
 use crate::config::{Source, blob};
@@ -78,18 +78,10 @@ impl Image {
         let mut board = Board::load(&self.board)?;
         let cluster = Source::read(&self.config)?.cluster()?;
         if let Some(router) = self.gateway {
-            let reaches = |node: &&Node| node.addresses.iter().any(|own| in_network(router, own.ip, own.prefix));
-            if let Some(node) = cluster.nodes.iter().find(|node| !reaches(node)) {
-                bail!("--gateway {router} is in no network of {}; name a router that all nodes reach", node.name);
-            }
-            board.kernel.command_line.push(format!("quorate.gateway={router}"));
+            add_gateway(&mut board, &cluster, router)?;
         }
         let extras = self.extras(&cluster)?;
-        let mut unfit: Vec<String> = unfit_for_image(&cluster).iter().map(ToString::to_string).collect();
-        unfit.extend(programs::lacking(&cluster, &extras));
-        if !unfit.is_empty() {
-            bail!("{} cannot work in an image:\n{}", self.config, unfit.join("\n"));
-        }
+        check_fit(&self.config, &cluster, &extras, &add_option)?;
         let formats = if self.format.is_empty() { &board.image.formats } else { &self.format };
         for format in formats {
             check_format(&board, *format)?;
@@ -140,9 +132,33 @@ impl Image {
             files.push((path, Path::new(file)));
         }
         // Of two files with one path, the first counts.
-        let extras = Extras::default().with_needs_of(cluster)?.with_added(&files)?;
+        let extras = Extras::default().with_needs_of(cluster)?.with_added(&files, &add_option)?;
         if self.shell { extras.with_shell() } else { Ok(extras) }
     }
+}
+
+/// The [`Advice`] of `cargo xtask image`.
+fn add_option(path: &str) -> String {
+    let shell = if Path::new(path).ends_with("sh") { "`--shell`, or " } else { "" };
+    format!("add it with {shell}`--add {path}=FILE`")
+}
+
+/// Makes `router` the default router of the nodes.
+pub fn add_gateway(board: &mut Board, cluster: &Cluster, router: IpAddr) -> Result<()> {
+    let reaches = |node: &&Node| node.addresses.iter().any(|own| in_network(router, own.ip, own.prefix));
+    if let Some(node) = cluster.nodes.iter().find(|node| !reaches(node)) {
+        bail!("--gateway {router} is in no network of {}; name a router that all nodes reach", node.name);
+    }
+    board.kernel.command_line.push(format!("quorate.gateway={router}"));
+    Ok(())
+}
+
+/// Refuses the configuration of this file if it cannot work in an image with these additions, and names every cause.
+pub fn check_fit(file: &str, cluster: &Cluster, extras: &Extras, advice: Advice<'_>) -> Result<()> {
+    let mut unfit: Vec<String> = unfit_for_image(cluster).iter().map(ToString::to_string).collect();
+    unfit.extend(programs::lacking(cluster, extras, advice));
+    ensure!(unfit.is_empty(), "{file} cannot work in an image:\n{}", unfit.join("\n"));
+    Ok(())
 }
 
 fn check_format(board: &Board, format: Format) -> Result<()> {
@@ -273,6 +289,18 @@ impl Contents<'_> {
     }
 }
 
+/// Converts a disk between two formats of qemu-img.
+pub fn convert(from: &str, to: &str, source: &Path, result: &Path) -> Result<()> {
+    let mut command = Command::new("qemu-img");
+    command.args(["convert", "-f", from, "-O", to]);
+    if to == Format::Vhdx.name() {
+        // A block takes its full size in the file as soon as it has any data.
+        command.args(["-o", "block_size=1M"]);
+    }
+    // qemu-img would take the part of a relative path before a colon for a protocol.
+    process::run(command.arg(std::path::absolute(source)?).arg(std::path::absolute(result)?))
+}
+
 /// Converts a disk with these files by qemu-img, then converts it back and compares.
 fn converted(format: Format, out: &Path, files: &[esp::File<'_>]) -> Result<()> {
     apt::ensure_for_disks()?;
@@ -281,17 +309,13 @@ fn converted(format: Format, out: &Path, files: &[esp::File<'_>]) -> Result<()> 
         tempfile::tempdir_in(out.parent().filter(|path| !path.as_os_str().is_empty()).unwrap_or(Path::new(".")))?;
     let (raw, back) = (scratch.path().join("disk"), scratch.path().join("back"));
     fs::write(&raw, &disk)?;
-    let convert = |from: &str, to: &str, source: &Path, result: &Path| {
-        let mut command = Command::new("qemu-img");
-        process::run(command.args(["convert", "-f", from, "-O", to]).arg(source).arg(result))
-    };
     convert("raw", format.name(), &raw, out)?;
     if format == Format::Vhdx {
         let mut bytes = fs::read(out)?;
         vhdx::settle(&mut bytes, &esp::identity(files))?;
         fs::write(out, bytes)?;
     }
-    process::run(Command::new("qemu-img").args(["check", "-q", "-f", format.name()]).arg(out))?;
+    process::run(Command::new("qemu-img").args(["check", "-q", "-f", format.name()]).arg(std::path::absolute(out)?))?;
     convert(format.name(), "raw", out, &back)?;
     let mut back = fs::read(back)?;
     ensure!(back == disk, "{} differs from the original disk", out.display());

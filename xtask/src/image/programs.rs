@@ -6,13 +6,13 @@ use quorate::config::service::{Kind, Required};
 use quorate::config::{Cluster, Probe, Workload};
 use quorate::resource::ocf;
 
-use super::extras::Extras;
+use super::extras::{Advice, Extras};
 
 /// Where a program without a directory is looked for.
 const DIRECTORIES: [&str; 6] = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
 
 /// A line for each place of the configuration that cannot work with these additions.
-pub fn lacking(cluster: &Cluster, extras: &Extras) -> Vec<String> {
+pub fn lacking(cluster: &Cluster, extras: &Extras, advice: Advice<'_>) -> Vec<String> {
     // A file system may bring the program.
     let mut mount_points: Vec<String> = cluster.mounts.iter().map(|mount| mount.directory.to_string()).collect();
     for service in cluster.services.iter() {
@@ -22,7 +22,7 @@ pub fn lacking(cluster: &Cluster, extras: &Extras) -> Vec<String> {
     let mut need = |place: String, argv: &str| {
         let program = argv.split('\0').next().unwrap_or_default();
         if !mount_points.iter().any(|directory| Path::new(program).starts_with(directory)) {
-            lines.extend(lack(program, extras).map(|why| format!("{place}: {why}")));
+            lines.extend(lack(program, extras, advice).map(|why| format!("{place}: {why}")));
         }
     };
     if let Workload::Program(argv) = &cluster.workload {
@@ -59,24 +59,23 @@ pub fn lacking(cluster: &Cluster, extras: &Extras) -> Vec<String> {
 }
 
 /// Why this program would not start.
-fn lack(program: &str, extras: &Extras) -> Option<String> {
+fn lack(program: &str, extras: &Extras, advice: Advice<'_>) -> Option<String> {
     let paths: Vec<String> = match program.contains('/') {
         true => vec![program.into()],
         false => DIRECTORIES.iter().map(|directory| format!("{directory}/{program}")).collect(),
     };
     let Some(path) = paths.iter().find(|path| extras.has(path)) else {
-        return Some(format!("the image has no {program}; add it with `--add {}=FILE`", paths.last()?));
+        return Some(format!("the image has no {program}; {}", advice(paths.last()?)));
     };
     let interpreter = extras.interpreter_of(path)?;
-    let way_out = if Path::new(&interpreter).ends_with("sh") { "`--shell`, or " } else { "" };
-    (!extras.has(&interpreter))
-        .then(|| format!("{path} needs {interpreter}; add it with {way_out}`--add {interpreter}=FILE`"))
+    (!extras.has(&interpreter)).then(|| format!("{path} needs {interpreter}; {}", advice(&interpreter)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::config::Source;
+    use crate::image::add_option;
 
     #[test]
     fn every_program_that_cannot_start_is_named() {
@@ -95,8 +94,8 @@ mod tests {
             "service[1].resource[4]: an image has no systemd, and therefore no unit apache2.service; use kind = \
              \"program\" with an init script",
         ];
-        assert_eq!(lacking(&cluster, &extras), want);
+        assert_eq!(lacking(&cluster, &extras, &add_option), want);
         let extras = ["bin/guest", "bin/sh", "bin/db"].into_iter().fold(extras, |all, path| all.with_script(path, ""));
-        assert_eq!(lacking(&cluster, &extras), want[3..]);
+        assert_eq!(lacking(&cluster, &extras, &add_option), want[3..]);
     }
 }
