@@ -32,6 +32,9 @@ const FOR_VMS: &[Need] = &[
 /// Required for the disk formats that qemu-img converts to.
 const FOR_DISKS: &[Need] = &[need("/usr/bin/qemu-img", "qemu-utils")];
 
+/// Required to pack a kit.
+const FOR_KIT: &[Need] = &[need("/usr/bin/zip", "zip")];
+
 /// The keys of Debian's archive, from the package debian-archive-keyring.
 const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 
@@ -82,7 +85,13 @@ const fn need(path: &'static str, package: &'static str) -> Need {
 
 /// Installs all that `cargo xtask test` needs, at once.
 pub fn ensure_for_tests() -> Result<()> {
-    ensure(&[FOR_IMAGES, FOR_VMS, FOR_DISKS, FOR_RESOURCES, FOR_PACKAGES, FOR_PAGE, FOR_PLAYBOOK, FOR_SETUP].concat())
+    let for_vms = [FOR_IMAGES, FOR_VMS, FOR_DISKS, FOR_KIT].concat();
+    ensure(&[&for_vms, FOR_RESOURCES, FOR_PACKAGES, FOR_PAGE, FOR_PLAYBOOK, FOR_SETUP].concat())
+}
+
+/// Ensures that a kit can be built and run under QEMU, so that a user has to install packages only once.
+pub fn ensure_for_kit() -> Result<()> {
+    ensure(&[FOR_IMAGES, FOR_VMS, FOR_DISKS, FOR_KIT].concat())
 }
 
 /// Ensures that images can be built.
@@ -147,7 +156,8 @@ fn ensure(needs: &[Need]) -> Result<()> {
     }
     missing.sort_unstable();
     missing.dedup();
-    require_root(&format!("to run `apt-get install {}`", missing.join(" ")))?;
+    let update = if has_lists() { "" } else { "apt-get update && " };
+    require_root(&format!("to run `{update}apt-get install {}`", missing.join(" ")))?;
     update_if_no_lists()?;
     eprintln!("About to install these Debian packages, with their dependencies:");
     missing.chunks(4).for_each(|names| eprintln!("  {}", names.join(" ")));
@@ -340,14 +350,17 @@ fn fetch(name: &str, lists: &Lists, packages: &[&str], prepare: impl FnOnce(&Pat
 
 /// A fresh container has no package lists at all. Outdated lists are left as they are.
 fn update_if_no_lists() -> Result<()> {
-    let have_lists = fs::read_dir("/var/lib/apt/lists").is_ok_and(|mut lists| {
-        lists.any(|list| list.is_ok_and(|list| list.file_name().to_string_lossy().contains("_Packages")))
-    });
-    if have_lists {
+    if has_lists() {
         return Ok(());
     }
     require_root("to run `apt-get update`")?;
     process::run(Command::new("apt-get").arg("update"))
+}
+
+fn has_lists() -> bool {
+    fs::read_dir("/var/lib/apt/lists").is_ok_and(|mut lists| {
+        lists.any(|list| list.is_ok_and(|list| list.file_name().to_string_lossy().contains("_Packages")))
+    })
 }
 
 fn require_root(purpose: &str) -> Result<()> {
