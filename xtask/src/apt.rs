@@ -35,6 +35,9 @@ const FOR_DISKS: &[Need] = &[need("/usr/bin/qemu-img", "qemu-utils")];
 /// Required to pack a kit.
 const FOR_KIT: &[Need] = &[need("/usr/bin/zip", "zip")];
 
+/// Required to run a kit under libvirt.
+const FOR_LIBVIRT: &[Need] = &[need("/usr/bin/virsh", "libvirt-clients"), need("/usr/sbin/libvirtd", "libvirt-daemon")];
+
 /// The keys of Debian's archive, from the package debian-archive-keyring.
 const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 
@@ -141,6 +144,11 @@ pub fn ensure_for_systems() -> Result<()> {
 pub fn ensure_for_vms() -> Result<()> {
     ensure(FOR_IMAGES)?;
     ensure(FOR_VMS)
+}
+
+/// Ensures that the VMs of a kit can run.
+pub fn ensure_for_kits(with_libvirt: bool) -> Result<()> {
+    ensure(&[FOR_IMAGES, FOR_VMS, FOR_DISKS, if with_libvirt { FOR_LIBVIRT } else { &[] }].concat())
 }
 
 /// Ensures that this program exists, which that package provides.

@@ -2,6 +2,7 @@
 
 mod disks;
 mod folder;
+pub mod host;
 mod make;
 pub mod manifest;
 mod network;
@@ -52,10 +53,18 @@ pub struct Kit {
     /// state that all nodes are off, to make a change that a running cluster cannot take
     #[argh(switch)]
     stopped: bool,
+    #[argh(subcommand)]
+    verb: Option<host::Verb>,
 }
 
 impl Kit {
     pub fn run(self) -> Result<()> {
+        if let Some(verb) = self.verb {
+            let shapes = self.name.is_some() || self.nodes.is_some() || self.network.is_some() || self.web.is_some();
+            let has_option = shapes || self.folder.is_some() || self.size.is_some() || self.stopped;
+            ensure!(!has_option, "make the kit with a command of its own, and put --folder after the verb");
+            return verb.run();
+        }
         let folder = self.folder.clone().unwrap_or_else(default_folder);
         let plan = self.plan(&folder)?;
         process::be_quiet();

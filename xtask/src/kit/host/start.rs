@@ -1,0 +1,116 @@
+//! `start` and `stop`.
+
+use std::time::Instant;
+
+use anyhow::{Context, Result, ensure};
+
+use super::console::BOOT_WITHIN;
+use super::hypervisor::Power;
+use super::site::{Site, wait_for};
+use super::user::say;
+use super::{storage, web};
+
+impl Site {
+    /// Boots the cluster, and waits until it serves.
+    pub fn start(&mut self) -> Result<()> {
+        let started = Instant::now();
+        self.bring_up()?;
+        self.wait_serving()?;
+        self.grow_file_system()?;
+        say(format_args!("{} is up after {} s.", self.record.name, started.elapsed().as_secs()));
+        if let Some(port) = self.record.web_port {
+            say(format_args!("Its page: http://127.0.0.1:{port}/"));
+        }
+        if self.is_outdated()? {
+            say("The kit has changed; `cargo xtask kit update` brings that to the VMs.");
+        }
+        Ok(())
+    }
+
+    /// Boots all that is off, and mends what a test has left broken.
+    pub fn bring_up(&mut self) -> Result<()> {
+        self.power_off_paused()?;
+        let mut detached = self.names();
+        detached.retain(|name| self.detached_mark(name).exists());
+        self.power_off(&detached)?;
+        self.start_switch()?;
+        self.start_storage()?;
+        let off = self.nodes_with(Power::Off)?;
+        if !off.is_empty() {
+            say(format_args!("Booting {} ({}).", off.join(", "), self.hypervisor.describe()?));
+        }
+        self.power_on(&off)
+    }
+
+    fn start_switch(&mut self) -> Result<()> {
+        if !self.switch().daemon().is_running()? {
+            // A card connects to the switch only when its VM starts.
+            self.power_off(&self.names())?;
+            self.switch().start(self.manifest.gateway, self.manifest.prefix)?;
+        }
+        self.record.nodes.iter().try_for_each(|node| self.switch().set_link(node.port, true))?;
+        self.forward_page()
+    }
+
+    fn forward_page(&mut self) -> Result<()> {
+        if let Some(old) = self.record.web_port.take() {
+            self.switch().end_forwarding(old)?;
+        }
+        if let Some(web) = self.manifest.web {
+            let mut port = self.record.wanted_port;
+            if port == 0 || !self.switch().forward(port, web)? {
+                port = storage::free_tcp_port()?;
+                ensure!(self.switch().forward(port, web)?, "cannot forward port {port} to {web}");
+            }
+            self.record.web_port = Some(port);
+        }
+        self.save()
+    }
+
+    fn start_storage(&mut self) -> Result<()> {
+        match self.hypervisor.power(storage::NAME)? {
+            Power::On => return self.storage().wait_ready(),
+            Power::Paused => return self.hypervisor.resume(storage::NAME),
+            Power::Off => {}
+        }
+        say("Booting the storage.");
+        // Running nodes reconnect to the port that they know.
+        if self.nodes_with(Power::On)?.is_empty() {
+            self.record.storage_port = storage::free_tcp_port()?;
+            self.save()?;
+        }
+        self.storage().prepare()?;
+        self.storage().boot(&*self.hypervisor)
+    }
+
+    /// Waits for the page or, in a kit without one, until all nodes have mounted.
+    pub fn wait_serving(&self) -> Result<()> {
+        let Some(port) = self.record.web_port else {
+            return self.names().iter().try_for_each(|name| self.wait_mounted(name));
+        };
+        wait_for("the page", BOOT_WITHIN, || Ok(web::fetch(port).is_ok()))
+            .context("the cluster serves no page; see `cargo xtask kit console NODE`, and there `status`")
+    }
+
+    /// Shuts the nodes down in order, and then the storage and the switch.
+    pub fn stop(&self) -> Result<()> {
+        self.power_off_paused()?;
+        // One by one, because a node leaves with the consent of the others. The first one usually has the services.
+        for name in self.nodes_with(Power::On)?.iter().rev() {
+            say(format_args!("Shutting down {name}."));
+            if let Err(error) = self.shut_down(name) {
+                say(format_args!("Cutting the power of {name}: {error:#}"));
+                self.hypervisor.power_off(name)?;
+            }
+        }
+        self.stop_services_of_host()?;
+        say(format_args!("{} is off.", self.record.name));
+        Ok(())
+    }
+
+    /// Ends the storage and the switch. Neither holds anything that it has not written.
+    pub(super) fn stop_services_of_host(&self) -> Result<()> {
+        self.hypervisor.power_off(storage::NAME)?;
+        self.switch().daemon().kill()
+    }
+}

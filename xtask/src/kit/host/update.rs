@@ -1,0 +1,152 @@
+//! `update`: brings a changed kit to its VMs.
+
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use fs_err as fs;
+
+use super::console::{ANSWER_WITHIN, BOOT_WITHIN};
+use super::create::Choices;
+use super::hypervisor::Power;
+use super::place;
+use super::site::{Site, at_once, wait_for};
+use super::storage::{self, LUNS};
+use super::user::say;
+use crate::kit::manifest;
+use crate::process;
+
+/// The data disk in a node's /sys.
+pub(super) fn data_device() -> String {
+    format!("/sys/class/scsi_device/*:{}/device", LUNS[0].1)
+}
+
+impl Site {
+    /// On a running cluster, only one node is away at a time.
+    pub fn update(&mut self) -> Result<()> {
+        let obstacles = self.obstacles(&Choices::default());
+        ensure!(
+            obstacles.is_empty(),
+            "the kit cannot run here, and nothing was changed:\n- {}",
+            obstacles.join("\n- ")
+        );
+        let is_running = self.nodes_with(Power::Off)? != self.names();
+        let mut removed = self.names();
+        removed.retain(|name| self.manifest.nodes.iter().all(|node| node.name != *name));
+        if is_running {
+            self.bring_up()?;
+            self.reconfigure(&removed)?;
+        }
+        removed.iter().try_for_each(|name| self.remove_node(name))?;
+        self.enlarge_data()?;
+        if is_running {
+            self.grow_file_system()?;
+        }
+        let mut outdated = self.manifest.nodes.clone();
+        outdated.retain(|node| !self.is_current(node));
+        // New nodes come first, and can then stand in for the others.
+        outdated.sort_by_key(|node| self.node(&node.name).is_ok());
+        for node in &outdated {
+            self.renew(node, is_running)?;
+        }
+        self.record.version = self.manifest.version;
+        self.save()?;
+        if is_running {
+            self.wait_serving()?;
+        }
+        say("The VMs are up to date.");
+        Ok(())
+    }
+
+    /// Whether `update` has anything to do.
+    pub(super) fn is_outdated(&self) -> Result<bool> {
+        let is_small = fs::metadata(&self.storage().disks[0])?.len() < self.manifest.data_bytes;
+        let has_old_node = self.manifest.nodes.iter().any(|node| !self.is_current(node));
+        Ok(is_small || has_old_node || self.record.version != self.manifest.version)
+    }
+
+    fn reconfigure(&mut self, removed: &[String]) -> Result<()> {
+        let mut staying = self.names();
+        staying.retain(|name| !removed.contains(name));
+        let first = staying.first().context("the kit keeps none of the running nodes; stop them first")?;
+        staying.iter().try_for_each(|name| self.wait_mounted(name))?;
+        for name in removed {
+            say(format_args!("Shutting down {name}, which the kit no longer has."));
+            self.shut_down(name)?;
+        }
+        let version = self.manifest.version;
+        let has_version = format!("quorate status --json | grep -q '\"config_version\": *{version}[,}}]'");
+        let mut console = self.console(first)?;
+        if console.run(&has_version, ANSWER_WITHIN)?.status != 0 {
+            say(format_args!("Applying version {version} of the configuration."));
+            let text = process::text(Command::new("base64").arg(self.folder.join(manifest::CONFIG)))?;
+            console.apply(&text, &removed.iter().map(String::as_str).collect::<Vec<_>>())?;
+            let answer = console.serial.tail();
+            let is_applied = || Ok(console.run(&has_version, ANSWER_WITHIN)?.status == 0);
+            wait_for("the new configuration", 2 * ANSWER_WITHIN, is_applied)
+                .with_context(|| format!("{first} has answered:\n{answer}\n"))?;
+        }
+        self.record.version = version;
+        self.save()
+    }
+
+    fn remove_node(&mut self, name: &str) -> Result<()> {
+        say(format_args!("Removing {name}."));
+        self.hypervisor.forget(name)?;
+        self.record.nodes.retain(|node| node.name != name);
+        self.save()?;
+        place::remove_file(&self.place.file(name, "img"))
+    }
+
+    fn renew(&mut self, node: &manifest::Node, is_running: bool) -> Result<()> {
+        let name = &node.name;
+        if self.node(name).is_ok() {
+            say(format_args!("Giving {name} the new image."));
+            self.shut_down(name)?;
+        } else {
+            say(format_args!("Creating {name}."));
+        }
+        self.install(node)?;
+        if is_running {
+            self.switch().set_link(self.node(name)?.port, true)?;
+            self.power_on(std::slice::from_ref(name))?;
+            self.wait_mounted(name)?;
+        }
+        Ok(())
+    }
+
+    /// Gives the data disk the size that the kit names, unless it is larger.
+    pub(super) fn enlarge_data(&self) -> Result<()> {
+        let ([data, _], bytes) = (self.storage().disks, self.manifest.data_bytes);
+        if fs::metadata(&data)?.len() >= bytes {
+            return Ok(());
+        }
+        say(format_args!("Enlarging the data disk to {} MiB.", bytes >> 20));
+        if self.hypervisor.power(storage::NAME)? == Power::Off {
+            return Ok(fs::OpenOptions::new().write(true).open(data)?.set_len(bytes)?);
+        }
+        self.hypervisor.grow_data(storage::NAME, bytes)
+    }
+
+    /// Lets the GFS2 of the running cluster fill its disk, if that has grown.
+    pub(super) fn grow_file_system(&mut self) -> Result<()> {
+        let bytes = fs::metadata(&self.storage().disks[0])?.len();
+        if bytes <= self.record.grown_bytes {
+            return Ok(());
+        }
+        let (names, device, sectors) = (self.names(), data_device(), bytes / 512);
+        // The storage VM learns of the new size in the background.
+        let rescan =
+            format!("cd {device} && until echo 1 >rescan && [ $(cat block/*/size) -ge {sectors} ]; do sleep 1; done");
+        at_once(&names, |name| self.wait_mounted(name).and_then(|()| self.run(name, &rescan)).map(drop))?;
+        say("Growing the file system.");
+        let grow = format!("gfs2_grow {}", process::quote(&self.manifest.directory));
+        let ran = self.console(names.first().context("the kit has no nodes")?)?.run(&grow, BOOT_WITHIN)?;
+        if ran.printed.contains("less than one") {
+            say("The new space is too small for GFS2 to use.");
+        } else {
+            ran.output()?;
+        }
+        self.record.grown_bytes = bytes;
+        self.save()
+    }
+}

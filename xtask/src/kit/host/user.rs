@@ -1,0 +1,80 @@
+//! The person at the terminal: questions, and a console that they type into.
+
+use std::io::{ErrorKind, IsTerminal, Read, Write, stdin, stdout};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::sync::Mutex;
+
+use anyhow::{Context, Result, ensure};
+use quorate::drv::os::terminal::{self, Input, Terminal};
+use quorate::ui::wrap::Wrap;
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+
+use super::console;
+
+/// Ctrl-], as in telnet and virsh.
+const DETACH: u8 = 0x1d;
+/// The interval at which an attached terminal gets new output.
+const POLL_MS: u64 = 10;
+
+/// Prints text within the width of a terminal.
+pub fn say(text: impl std::fmt::Display) {
+    let mut wrapped = String::new();
+    // Writing to a String cannot fail.
+    let _ = std::fmt::Write::write_fmt(&mut Wrap::new(&mut wrapped, 0), format_args!("{text}\n"));
+    print!("{wrapped}");
+}
+
+/// Reads the answer to a question. It is empty at the end of the input.
+pub fn ask(question: &str) -> Result<String> {
+    eprint!("{question}");
+    let mut line = String::new();
+    stdin().read_line(&mut line)?;
+    Ok(line.trim_end_matches(['\r', '\n']).into())
+}
+
+/// The password of the consoles, from QUORATE_PASSWORD or asked once.
+pub fn password() -> Result<String> {
+    static KNOWN: Mutex<Option<String>> = Mutex::new(None);
+    let mut known = KNOWN.lock().expect("the lock is not poisoned");
+    let password = match known.take().or_else(|| std::env::var("QUORATE_PASSWORD").ok()) {
+        Some(password) => password,
+        None => ask_hidden("Password of the consoles: ")?,
+    };
+    Ok(known.insert(password).clone())
+}
+
+fn ask_hidden(question: &str) -> Result<String> {
+    ensure!(stdin().is_terminal(), "the console asks for a password; put it in QUORATE_PASSWORD");
+    let saved = tcgetattr(stdin())?;
+    let mut hidden = saved.clone();
+    hidden.local_modes.remove(LocalModes::ECHO);
+    tcsetattr(stdin(), OptionalActions::Flush, &hidden)?;
+    let answer = ask(question);
+    tcsetattr(stdin(), OptionalActions::Now, &saved)?;
+    eprintln!();
+    answer
+}
+
+/// Connects this terminal to a console, key by key, until the user leaves or the VM is switched off.
+pub fn attach(socket: &Path, name: &str) -> Result<()> {
+    ensure!(terminal::is_there(), "this needs a terminal; in a script, add the command to run");
+    let mut line = UnixStream::connect(socket).with_context(|| console::is_off(name))?;
+    line.set_read_timeout(Some(std::time::Duration::from_millis(POLL_MS)))?;
+    println!("Attached to {name}. Ctrl-] leaves.");
+    let terminal = Terminal::open()?;
+    line.write_all(b"\r")?;
+    let mut bytes = [0; 4096];
+    loop {
+        match line.read(&mut bytes) {
+            Ok(count @ 1..) => stdout().write_all(&bytes[..count]).and_then(|()| stdout().flush())?,
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+            Ok(0) | Err(_) => return Ok(write!(stdout(), "\r\n{name} is off.\r\n")?),
+        }
+        match terminal.wait(0, &mut bytes)? {
+            Input::Nothing => {}
+            Input::Typed(count) if !bytes[..count].contains(&DETACH) => line.write_all(&bytes[..count])?,
+            Input::Typed(_) | Input::End => return Ok(stdout().write_all(b"\r\n")?),
+        }
+    }
+}
