@@ -35,7 +35,7 @@ impl Size {
 
     /// Likewise, each resource group takes a block of the VHDX.
     fn resource_group_mib(self) -> u64 {
-        (self.bytes >> 28).clamp(32, 2048)
+        (self.bytes >> 25).clamp(32, 2048)
     }
 }
 
