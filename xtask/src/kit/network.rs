@@ -50,7 +50,8 @@ impl Network {
         match ip {
             IpAddr::V4(ip) if (first..=last).contains(&ip) && prefix == self.prefix => Ok(ip),
             _ => bail!(
-                "{ip}/{prefix} is no free address of the kit's network {self}; use one from {first} to {last}, with /{}",
+                "{ip}/{prefix} is no free address of the kit's network {self}; use one from {first} to {last}, \
+                 with /{}",
                 self.prefix
             ),
         }
