@@ -195,8 +195,8 @@ mod tests {
         let results = [(Trial::PowerLoss, lost), (Trial::Migration, skipped)];
         let results = results.map(|(trial, seen)| Entry { trial, seen, note: note("") });
         let text = conclusion(&plan.cluster().unwrap(), &results);
-        let want = "FAIL     power-loss       writes waited 12.3 s\n    4 records are gone that the disk had confirmed\n\
-                    NOT RUN  migration\n    one host\n\n0 passed, 1 failed, 1 not run\n\n\
+        let want = "FAIL     power-loss       writes waited 12.3 s\n    4 records are gone that the disk had \
+                    confirmed\nNOT RUN  migration\n    one host\n\n0 passed, 1 failed, 1 not run\n\n\
                     After the FAIL of power-loss: Do not keep data on this storage";
         assert!(text.starts_with(want), "{text}");
         assert!(text.lines().all(|line| line.len() <= 80), "{text}");
