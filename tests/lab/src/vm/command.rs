@@ -7,10 +7,10 @@ use argh::FromArgs;
 use quorate::config::{TIMING, Timing};
 use xtask::process;
 
-use super::control;
 use super::lab::{Lab, LabOptions};
 use super::qemu::Accelerator;
 use super::target::Kind;
+use super::{control, fit};
 use crate::config::Config;
 
 /// Emulated processors on a busy host stall for seconds, and boot far apart.
@@ -102,21 +102,23 @@ impl Up {
             Accelerator::Kvm => ("KVM", TIMING),
             Accelerator::Emulation => ("no KVM, so the VMs are slow", EMULATED_TIMING),
         };
-        eprintln!("building the image and booting {} VMs; the first time takes minutes", self.nodes);
         let config = match self.toolbox {
             true => None,
             false => {
-                let (config, given_up) =
-                    self.target.suit(Config::for_lab_with(&self.config, &timing)?.first_nodes(self.nodes));
+                let asked = Config::for_lab_with(&self.config, &timing)?.first_nodes(self.nodes);
+                fit::check(&asked.cluster)?;
+                let (config, given_up) = self.target.suit(asked);
                 given_up.iter().for_each(|what| eprintln!("adjusted for this target: {what}"));
                 let silence_s = config.cluster()?.timing.silence_ms() as f64 / 1000.0;
                 eprintln!("{host}: a node is fenced after {silence_s} s of silence");
                 Some(config)
             }
         };
+        let nodes = config.as_ref().map_or(self.nodes, |config| config.cluster.nodes.len() as u8);
+        eprintln!("building the image and booting {nodes} VMs; the first time takes minutes");
         let mut lab = Lab::start(&LabOptions {
             target: self.target,
-            nodes: self.nodes,
+            nodes,
             board: self.board,
             kernels: self.kernels,
             config,

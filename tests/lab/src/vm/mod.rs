@@ -5,6 +5,7 @@ pub mod command;
 pub mod console;
 pub mod control;
 pub mod distro;
+mod fit;
 pub mod gateway;
 pub mod initiator;
 pub mod lab;
