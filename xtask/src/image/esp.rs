@@ -100,6 +100,14 @@ fn write<T: ReadWriteSeek>(dir: &Dir<'_, T>, name: &str, contents: &[u8]) -> Res
 
 /// Reads a disk as firmware would, starting from its partition table, and compares the files.
 pub fn check(image: &mut [u8], files: &[File<'_>]) -> Result<()> {
+    for (path, contents) in files {
+        ensure!(read(image, path)? == *contents, "{path} differs from the original file");
+    }
+    Ok(())
+}
+
+/// A file on the EFI system partition of a disk.
+pub fn read(image: &mut [u8], path: &str) -> Result<Vec<u8>> {
     let config = GptConfig::new().writable(false).only_valid_headers(true);
     let disk = config.open_from_device(Cursor::new(&mut *image)).context("the partition table is invalid")?;
     let esp = disk.partitions().get(&1).context("there is no first partition")?;
@@ -108,12 +116,9 @@ pub fn check(image: &mut [u8], files: &[File<'_>]) -> Result<()> {
     let (from, to) = (bytes(esp.first_lba)?, bytes(esp.last_lba + 1)?);
     let system = FileSystem::new(Cursor::new(&mut image[from..to]), FsOptions::new())?;
     ensure!(system.fat_type() == FatType::Fat32, "the EFI system partition is not FAT32");
-    for (path, contents) in files {
-        let mut found = Vec::new();
-        system.root_dir().open_file(path).with_context(|| path.to_string())?.read_to_end(&mut found)?;
-        ensure!(found == *contents, "{path} differs from the original file");
-    }
-    Ok(())
+    let mut found = Vec::new();
+    system.root_dir().open_file(path).with_context(|| path.to_string())?.read_to_end(&mut found)?;
+    Ok(found)
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ pub mod extras;
 pub mod kernel;
 mod programs;
 pub(crate) mod uki;
+pub mod unpacked;
 mod vhdx;
 
 use std::net::IpAddr;

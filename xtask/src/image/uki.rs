@@ -120,7 +120,7 @@ fn add(file: &[u8], sections: &[Section<'_>]) -> Result<Vec<u8>> {
 }
 
 /// The sections of a PE file.
-fn sections(file: &[u8]) -> Result<Vec<Section<'_>>> {
+pub fn sections(file: &[u8]) -> Result<Vec<Section<'_>>> {
     let layout = Layout::of(file)?;
     let section = |number| {
         let header = layout.header(number);

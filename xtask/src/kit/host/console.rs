@@ -18,6 +18,8 @@ pub const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 const GLANCE_WITHIN: Duration = Duration::from_secs(1);
 /// Logged once at each boot.
 pub const BOOTED: &str = "this is node ";
+/// The end of the first line of a console.
+const GREETING: &str = "`help` lists the commands.";
 const SHELL_PROMPT: &str = "# ";
 const CONFIRM: &str = "Type yes to confirm: ";
 /// The console shows only the end of a long line.
@@ -64,7 +66,7 @@ impl Console {
     pub fn reach_prompt(&mut self) -> Result<()> {
         let (started, prompt) = (Instant::now(), self.prompt.clone());
         while started.elapsed() < BOOT_WITHIN {
-            // QEMU serves one client, and lets the next one wait. Even firmware says something within this time.
+            // QEMU serves one client, and lets the next one wait. A node that boots prints something sooner.
             let is_taken = started.elapsed() > ANSWER_WITHIN && self.serial.tail().is_empty();
             ensure!(!is_taken, "the console of {} is silent; leave it if you are attached to it", self.name);
             self.serial.send("\x03\r")?;
@@ -179,7 +181,7 @@ impl Console {
                 Some((text, status)) => (text, Some(log::without_kernel_messages(status))),
                 None => (line.as_str(), None),
             };
-            ensure!(!text.starts_with("BdsDxe: "), "{what} was cut off by a reset:\n{}", self.serial.tail());
+            ensure!(!text.ends_with(GREETING), "{what} was cut off by a reset:\n{}", self.serial.tail());
             if status.is_none() || !text.is_empty() {
                 show(text);
                 printed += &format!("{text}\n");

@@ -36,7 +36,7 @@ impl Site {
     /// The page answers before the last node has mounted. Only one console is used, so the owner can watch the others.
     fn wait_for_all_members(&self, node: &str) -> Result<()> {
         say("Waiting until the cluster is healthy.");
-        let healthy = "for try in $(seq 60); do quorate status --quiet && break; sleep 1; done";
+        let healthy = "for try in $(seq 60); do quorate check && break; sleep 1; done";
         // The test itself says what is wrong with a cluster that stays unhealthy.
         self.console(node)?.run(healthy, BOOT_WITHIN).map(drop)
     }

@@ -1,6 +1,7 @@
 //! The VMs of a kit, and what a hypervisor must be able to do with them.
 
 use std::path::PathBuf;
+use std::sync::Mutex;
 
 use anyhow::{Context, Result};
 use fs_err as fs;
@@ -8,6 +9,7 @@ use fs_err as fs;
 use super::daemon::escaped;
 use crate::apt;
 use crate::board::Board;
+use crate::image::unpacked::Unpacked;
 use crate::qemu::Accelerator;
 
 /// A VM.
@@ -26,11 +28,13 @@ pub enum Role {
     Storage(Target),
 }
 
-/// A VM that its firmware boots.
+/// A VM that boots the kit's image.
 #[derive(Clone, Debug)]
 pub struct Node {
     /// The boot disk, in raw format.
     pub image: PathBuf,
+    /// The contents of that disk. Plain QEMU then boots them without firmware.
+    pub unpacked: Option<Unpacked>,
     pub mac: String,
     /// The socket of its port on the switch.
     pub wire: PathBuf,
@@ -125,6 +129,9 @@ pub fn acceleration() -> &'static str {
 
 /// The code of the nodes' firmware, and the template of its variables.
 pub fn firmware() -> Result<[PathBuf; 2]> {
+    // VMs start in threads of their own, and only one of them may download the package.
+    static FETCHING: Mutex<()> = Mutex::new(());
+    let _alone = FETCHING.lock().expect("the lock is not poisoned");
     let firmware = Board::load("kit")?.firmware.context("boards/kit.toml has no [firmware]")?;
     let package = apt::unpack(&firmware.package, &[&firmware.package])?;
     Ok([package.join(firmware.code), package.join(firmware.variables)])

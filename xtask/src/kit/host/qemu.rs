@@ -1,5 +1,6 @@
 //! VMs as plain QEMU processes.
 
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::Result;
@@ -13,6 +14,9 @@ use super::storage::{CHAP_USER, IQN, LUNS};
 use crate::board::Board;
 use crate::{process, qemu};
 
+/// Options of QEMU, with their values.
+type Options = Vec<(&'static str, String)>;
+
 pub struct Qemu(pub Place);
 
 impl Qemu {
@@ -20,18 +24,25 @@ impl Qemu {
         Daemon { place: &self.0, name }
     }
 
-    fn node_options(&self, name: &str, node: &Node) -> Result<Vec<(&'static str, String)>> {
+    fn firmware_options(&self, name: &str, image: &Path) -> Result<Options> {
         let [code, template] = hypervisor::firmware()?;
         // A power cut may have left the last ones half written.
         let variables = self.0.file(name, "variables");
         fs::copy(template, &variables)?;
-        let mut options = vec![
+        Ok(vec![
             ("-drive", format!("if=pflash,format=raw,readonly=on,file={}", escaped(&code))),
             ("-drive", format!("if=pflash,format=raw,file={}", escaped(&variables))),
-            ("-drive", format!("if=none,id=boot,format=raw,readonly=on,file={}", escaped(&node.image))),
+            ("-drive", format!("if=none,id=boot,format=raw,readonly=on,file={}", escaped(image))),
             ("-device", "virtio-blk-pci,drive=boot,bootindex=0".into()),
-            ("-device", "virtio-scsi-pci,id=shared".into()),
-        ];
+        ])
+    }
+
+    fn node_options(&self, name: &str, node: &Node) -> Result<Options> {
+        let mut options = match &node.unpacked {
+            Some(files) => kernel_options(&files.kernel(), &files.initrd(), files.command_line()?),
+            None => self.firmware_options(name, &node.image)?,
+        };
+        options.push(("-device", "virtio-scsi-pci,id=shared".into()));
         let Some(login) = &node.login else { return Ok(options) };
         options.push(("-object", format!("secret,id=chap,file={}", escaped(&login.secret))));
         let portal = format!("127.0.0.1:{}", login.tcp_port);
@@ -44,12 +55,13 @@ impl Qemu {
     }
 }
 
-fn target_options(target: &Target) -> Vec<(&'static str, String)> {
-    let mut options = vec![
-        ("-kernel", target.kernel.to_string_lossy().into()),
-        ("-initrd", target.initrd.to_string_lossy().into()),
-        ("-append", target.command_line.clone()),
-    ];
+fn kernel_options(kernel: &Path, initrd: &Path, command_line: String) -> Options {
+    let (kernel, initrd) = (kernel.to_string_lossy().into(), initrd.to_string_lossy().into());
+    vec![("-kernel", kernel), ("-initrd", initrd), ("-append", command_line)]
+}
+
+fn target_options(target: &Target) -> Options {
+    let mut options = kernel_options(&target.kernel, &target.initrd, target.command_line.clone());
     for (disk, file) in &target.disks {
         options.push(("-drive", format!("if=none,id={disk},format=raw,cache=writeback,file={}", escaped(file))));
         options.push(("-device", format!("virtio-blk-pci,drive={disk},serial={disk}")));

@@ -16,11 +16,15 @@ use super::record::{Made, Record};
 use super::storage::{LUNS, Storage};
 use super::switch::{PORTS, Switch};
 use super::user::say;
+use crate::image::unpacked::Unpacked;
 use crate::kit::manifest::{self, Manifest};
+use crate::qemu::Accelerator;
 use crate::{process, wait};
 
 /// The subfolder of a kit in which the host keeps its files.
 pub const FOLDER: &str = "host";
+/// The extension of a directory with the contents of an image.
+const UNPACKED: &str = "unpacked";
 /// Covers the stop of a service, and an unmount that waits for a fence.
 const SHUTDOWN_WITHIN: Duration = Duration::from_secs(180);
 const PROGRESS_EVERY: Duration = Duration::from_secs(10);
@@ -115,9 +119,10 @@ impl Site {
     }
 
     pub(super) fn machine(&self, name: &str) -> Result<Machine> {
-        let Made { mac, port, memory_mib, .. } = self.node(name)?.clone();
+        let Made { mac, port, memory_mib, image_sha256, .. } = self.node(name)?.clone();
+        let unpacked = Some(self.unpacked(&image_sha256)).filter(|files| files.0.exists());
         let (image, wire) = (self.place.file(name, "img"), self.switch().socket(port));
-        let node = hypervisor::Node { image, mac, wire, login: Some(self.storage().login(port)) };
+        let node = hypervisor::Node { image, unpacked, mac, wire, login: Some(self.storage().login(port)) };
         Ok(Machine { name: name.into(), memory_mib, console: self.console_socket(name), role: Role::Node(node) })
     }
 
@@ -127,7 +132,9 @@ impl Site {
         let known = nodes.iter().position(|made| made.name == node.name);
         let free = (0..PORTS).find(|port| nodes.iter().all(|made| made.port != *port));
         let port = known.map(|at| nodes[at].port).or(free).context("the switch has no free port")?;
-        self.copy_disk(manifest::IMAGE, &self.place.file(&node.name, "img"))?;
+        let image = self.place.file(&node.name, "img");
+        self.copy_disk(manifest::IMAGE, &image)?;
+        self.unpack_for_emulation(&image)?;
         let (memory_mib, image_sha256) = (self.manifest.memory_mib, self.manifest.image_sha256.clone());
         let made = Made { name: node.name.clone(), mac: node.mac.clone(), port, memory_mib, image_sha256 };
         match known {
@@ -135,7 +142,33 @@ impl Site {
             None => self.record.nodes.push(made),
         }
         self.save()?;
+        self.remove_unused_images()?;
         self.hypervisor.define(&self.machine(&node.name)?)
+    }
+
+    fn unpacked(&self, image_sha256: &str) -> Unpacked {
+        Unpacked(self.place.file(image_sha256, UNPACKED))
+    }
+
+    /// An emulated processor spends three quarters of a boot in the firmware and on decompressing the kernel.
+    fn unpack_for_emulation(&self, image: &Path) -> Result<()> {
+        let files = self.unpacked(&self.manifest.image_sha256);
+        let is_emulated = matches!(hypervisor::accelerator(), Accelerator::Emulation);
+        if is_emulated && self.record.libvirt.is_none() && !files.0.exists() {
+            files.make(image)?;
+        }
+        Ok(())
+    }
+
+    fn remove_unused_images(&self) -> Result<()> {
+        for entry in fs::read_dir(&self.place.files)? {
+            let path = entry?.path();
+            let is_used = self.record.nodes.iter().any(|node| self.unpacked(&node.image_sha256).0 == path);
+            if path.extension().is_some_and(|extension| extension == UNPACKED) && !is_used {
+                fs::remove_dir_all(path)?;
+            }
+        }
+        Ok(())
     }
 
     /// Whether a node has a VM as the kit describes it.
@@ -161,8 +194,6 @@ impl Site {
 
     /// Boots those of the nodes that are off.
     pub fn power_on(&self, names: &[String]) -> Result<()> {
-        // Fetches the firmware once, and not in each thread.
-        hypervisor::firmware()?;
         at_once(names, |name| {
             if self.hypervisor.power(name)? != Power::Off {
                 return Ok(());
