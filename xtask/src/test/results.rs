@@ -32,14 +32,11 @@ impl Count {
         Self { skipped: vec![reason.to_string()], ..Self::NONE }
     }
 
-    /// Fails if a test has failed. Root can run every test, so for root a skip is a failure too.
+    /// Fails if a test has failed. For root, a test that was skipped for the lack of root is a failure too.
     pub fn verdict(&self, is_root: bool) -> Result<()> {
         ensure!(self.failed == 0, "{} of {} tests failed", self.failed, self.passed + self.failed);
-        ensure!(
-            !is_root || self.skipped.is_empty(),
-            "{} tests were skipped, although root ran them",
-            self.skipped.len()
-        );
+        let for_root = self.skipped.iter().filter(|reason| reason.starts_with(super::skips::NEEDS_ROOT)).count();
+        ensure!(!is_root || for_root == 0, "{for_root} tests were skipped, although root ran them");
         Ok(())
     }
 }
@@ -240,6 +237,7 @@ mod tests {
         assert!(!table.contains("passed") && table.contains("a skipped: needs root"), "{table}");
         assert_eq!(count.to_string(), "1 passed, 0 failed, 1 skipped");
         assert!(count.verdict(false).is_ok() && count.verdict(true).is_err());
+        assert!(Count::skip(&crate::test::skips::NeedsProgram("pwsh".into())).verdict(true).is_ok());
     }
 
     #[test]

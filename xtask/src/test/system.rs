@@ -56,13 +56,16 @@ pub fn run(tests: &[&String], results: &Results, start: &Start) -> Result<()> {
     // The log decides: a test without a good result in it has failed.
     let skips = Skips::of(&mut command)?;
     let status = command.status()?;
-    let skipped = skips.reasons()?.pop();
+    let reasons = skips.reasons()?;
     let log = fs::read_to_string(log.path())?;
     let events: Vec<Event> = log.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
     for test in tests {
         let outcome = match events.iter().rfind(|event| event.name.as_ref() == Some(test)) {
             Some(Event { event, .. }) if event == "ok" => Ok(Count::ONE),
-            _ if let Some(reason) = &skipped => Ok(Count::skip(reason)),
+            // The skip of one trial must not hide the failure of another.
+            Some(Event { stdout: Some(why), .. }) if let Some(reason) = reasons.iter().find(|it| why.contains(*it)) => {
+                Ok(Count::skip(reason))
+            }
             Some(Event { stdout: Some(why), .. }) => Err(anyhow!("{}", why.trim_end())),
             _ => Err(anyhow!("no result; {status}")),
         };
