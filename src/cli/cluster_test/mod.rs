@@ -15,7 +15,7 @@ pub(super) mod witness;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use argh::{ArgsInfo, FromArgs};
 use serde_json::{Value, json};
@@ -86,7 +86,7 @@ impl TestCluster {
         let state = match interrupted(&site, &mut dialogue)? {
             Some(state) => state,
             None => {
-                check_readiness()?;
+                await_readiness(&mut dialogue)?;
                 if !confirm(&site, &trials, "", &mut dialogue)? {
                     return Err(Stopped.into());
                 }
@@ -143,23 +143,34 @@ fn interrupted(site: &Site, dialogue: &mut Dialogue) -> Result<Option<State>, Fa
     Ok(confirm(site, &state.waiting, preface, dialogue)?.then_some(state))
 }
 
-fn check_readiness() -> Result<(), Failure> {
+/// A cluster that has just been started gets a moment.
+fn await_readiness(dialogue: &mut Dialogue) -> Result<(), Failure> {
+    let started = Instant::now();
+    let mut said = String::new();
+    while let Some(why) = obstacle()? {
+        if started.elapsed() > SHORT_WAIT * 2 {
+            return Err((Exit::No, format!("{why} Nothing was done.")));
+        }
+        if why != said {
+            dialogue.say(&format!("Waiting for up to a minute: {why}"));
+            said = why;
+        }
+        dialogue.listen(Duration::from_secs(1))?;
+    }
+    Ok(())
+}
+
+fn obstacle() -> Result<Option<String>, Failure> {
     let (status, nodes): (Status, Nodes) = (AGENT.report()?, AGENT.report()?);
-    let refuse = |why: String| Err((Exit::No, format!("{why} Nothing was done.")));
     if let Some(node) = nodes.machines().find(|node| !node.member) {
-        return refuse(format!("{} is not a member. Start all nodes first.", node.name));
+        return Ok(Some(format!("{} is not a member. The test needs all nodes.", node.name)));
     }
     let is_other = |version: &String| *version != status.version;
     if let Some(node) = nodes.machines().find(|node| node.version.as_ref().is_some_and(is_other)) {
-        return refuse(format!("{} runs another version of quorate. Finish the upgrade first.", node.name));
+        return Err((Exit::No, format!("{} runs another version of quorate. Finish the upgrade first.", node.name)));
     }
-    if let Some(reason) = status.health.reasons.iter().find(|reason| reason.health == Health::Critical) {
-        return refuse(format!(
-            "The cluster is not healthy: {}. See `quorate status`.",
-            reason.text.trim_end_matches('.')
-        ));
-    }
-    Ok(())
+    let critical = status.health.reasons.iter().find(|reason| reason.health == Health::Critical);
+    Ok(critical.map(|reason| format!("The cluster is not healthy ({}). See `quorate status`.", reason.kind)))
 }
 
 /// False after `skip`.
