@@ -151,6 +151,12 @@ pub fn ensure_for_kits(with_libvirt: bool) -> Result<()> {
     ensure(&[FOR_IMAGES, FOR_VMS, FOR_DISKS, if with_libvirt { FOR_LIBVIRT } else { &[] }].concat())
 }
 
+/// Ensures that a kit can be tested under a libvirt of its own, which requires root.
+pub fn ensure_for_own_libvirt() -> Result<()> {
+    require_root("for the namespaces of libvirt's daemon")?;
+    ensure(&[FOR_LIBVIRT, &[need("/usr/bin/ip", "iproute2")]].concat())
+}
+
 /// Ensures that this program exists, which that package provides.
 pub fn ensure_program(path: &'static str, package: &'static str) -> Result<()> {
     ensure(&[need(path, package)])

@@ -36,6 +36,7 @@ const IN_VMS: &[(&str, Tier, &str)] = &[
     ("vm::services-short", Always, "services-short"),
     // Four writes leave the default drain a margin on a busy machine, and land late without it.
     ("vm::lio-queued-short", Always, "lio-queued --only cut-holder --rounds 1 --writes 4"),
+    ("vm::kit-short", Always, "kit --only hyperv-short"),
     ("vm::lab", Subject, "lab --target istgt"),
     ("vm::smoke-on-tgt", Subject, "smoke --target tgt"),
     ("vm::five-on-nvmet", Subject, "five --target nvmet"),
@@ -60,6 +61,7 @@ const IN_VMS: &[(&str, Tier, &str)] = &[
     ("vm::multipath", Subject, "multipath --rounds 2"),
     ("vm::multipath-same-lun", Subject, "multipath-same-lun --rounds 2"),
     ("vm::appliance", Subject, "appliance"),
+    ("vm::kit", Subject, "kit"),
     ("vm::uefi", Subject, "uefi"),
     ("vm::release-image", Subject, "release-image"),
     ("vm::debian", Subject, "debian --suite bookworm"),

@@ -91,6 +91,11 @@ pub const SUBJECTS: &[Subject] = &[
         tests: "release vm::uefi vm::release-image vm::appliance",
     },
     Subject {
+        name: "kit",
+        paths: "boards/kit.toml xtask/src/kit/ xtask/src/qemu/ tests/system/src/vm/kit/",
+        tests: "vm::kit",
+    },
+    Subject {
         name: "agent",
         paths: "src/agent/run/ src/agent/machine src/agent/worker src/agent/host/ src/drv/os/ src/drv/sys \
                 src/drv/arena xtask/src/build xtask/src/static.ld tests/system/src/vm/long_run/",

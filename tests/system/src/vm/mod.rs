@@ -10,6 +10,7 @@ mod gfs2;
 mod health;
 mod history;
 mod input;
+mod kit;
 mod late_write;
 mod ledger;
 mod life;
@@ -139,6 +140,12 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "images get a shell, a third node and a journal through their consoles",
         trials: Vec::new,
         run: appliance::run,
+    },
+    Scenario {
+        name: "kit",
+        what: "a kit from its folder to its removal, on each kind of host",
+        trials: || names(kit::TRIALS),
+        run: kit::run,
     },
     Scenario { name: "input", what: "unsuitable targets, disks and configurations", trials: Vec::new, run: input::run },
     Scenario {
@@ -374,7 +381,8 @@ impl Scenario {
             bail!("{} has no trial `{odd}`; its trials are [{}]", scenario.name, trials.join(", "));
         }
         ensure!(run.rounds > 0, "--rounds must be at least 1");
-        ensure!((3..=5).contains(&run.nodes), "--nodes must be 3, 4 or 5");
+        let (least, most) = if scenario.name == "kit" { (2, 16) } else { (3, 5) };
+        ensure!((least..=most).contains(&run.nodes), "--nodes must be from {least} to {most}");
         Ok(scenario)
     }
 

@@ -57,7 +57,7 @@ pub struct Run {
     /// number of rounds (default: 10)
     #[argh(option, default = "10")]
     pub rounds: u32,
-    /// gfs2 only: number of nodes, 3 to 5 (default: 5)
+    /// number of nodes: 3 to 5 for gfs2, 2 to 16 for kit (default: 5)
     #[argh(option, default = "5")]
     pub nodes: u8,
     /// pr, gfs2, long-run and services-postgres only: random seed for commands or faults (default: 1)
