@@ -13,7 +13,10 @@ done
 # The daemon looks these up, although the kit's domains name their owner themselves.
 getent group libvirt-qemu >/dev/null || echo 'libvirt-qemu:x:64055:' >>/etc/group
 getent passwd libvirt-qemu >/dev/null || echo 'libvirt-qemu:x:64055:64055::/:/bin/false' >>/etc/passwd
+# With a user who cannot open /dev/kvm, the daemon would probe QEMU anew for every command.
 cat >/etc/libvirt/qemu.conf <<END
+user = "root"
+group = "root"
 cgroup_controllers = []
 namespaces = []
 security_driver = "none"
