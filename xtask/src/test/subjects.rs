@@ -96,6 +96,11 @@ pub const SUBJECTS: &[Subject] = &[
         tests: "vm::cluster-test vm::cluster-test-ext4",
     },
     Subject {
+        name: "kit",
+        paths: "boards/kit.toml xtask/src/kit/ xtask/src/qemu/ tests/system/src/vm/kit/",
+        tests: "vm::kit",
+    },
+    Subject {
         name: "agent",
         paths: "src/agent/run/ src/agent/machine src/agent/worker src/agent/host/ src/drv/os/ src/drv/sys \
                 src/drv/arena xtask/src/build xtask/src/static.ld tests/system/src/vm/long_run/",
