@@ -5,11 +5,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use fs_err as fs;
 
-use super::console::BOOT_WITHIN;
 use super::script::{Faults, Outcome, Script};
 use super::site::{Site, at_once};
 use super::storage;
-use super::user::say;
 
 pub const REPORT: &str = "report.txt";
 /// Stands in for the snapshot of a backup.
@@ -22,7 +20,6 @@ impl Site {
     pub fn test(&self, faults: &dyn Faults, only: Option<&str>, is_confirmed: bool) -> Result<()> {
         self.require_all_on()?;
         let node = self.names().pop().context("the kit has no nodes")?;
-        self.wait_for_all_members(&node)?;
         let confirmation = is_confirmed.then_some(self.record.name.as_str());
         let script = Script { faults, console: &self.console_socket(&node), node: &node, only, confirmation };
         let report = script.run().context("the test was broken off; `cargo xtask kit start` mends its faults")?;
@@ -31,14 +28,6 @@ impl Site {
         println!("The report is in {}", path.display());
         ensure!(report.failed == 0, "{} of the trials failed; the report says what to do", report.failed);
         Ok(())
-    }
-
-    /// The page answers before the last node has mounted. Only one console is used, so the owner can watch the others.
-    fn wait_for_all_members(&self, node: &str) -> Result<()> {
-        say("Waiting until the cluster is healthy.");
-        let healthy = "for try in $(seq 60); do quorate check && break; sleep 1; done";
-        // The test itself says what is wrong with a cluster that stays unhealthy.
-        self.console(node)?.run(healthy, BOOT_WITHIN).map(drop)
     }
 
     fn about_host(&self) -> Result<String> {
