@@ -51,7 +51,7 @@ impl Ran {
 impl Console {
     /// Connects without typing anything.
     pub fn connect(socket: &Path, name: &str) -> Result<Self> {
-        let serial = Serial::connect(socket).with_context(|| is_off(name))?;
+        let serial = Serial::connect(socket).with_context(|| user::is_off(name))?;
         Ok(Self { serial, name: name.into(), prompt: format!("{name}> ") })
     }
 
@@ -195,9 +195,4 @@ impl Console {
             }
         }
     }
-}
-
-/// What to tell of a console without a VM.
-pub fn is_off(name: &str) -> String {
-    format!("{name} is off; `cargo xtask kit start` boots it")
 }

@@ -10,8 +10,6 @@ use quorate::drv::os::terminal::{self, Input, Terminal};
 use quorate::ui::wrap::Wrap;
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
-use super::console;
-
 /// Ctrl-], as in telnet and virsh.
 const DETACH: u8 = 0x1d;
 /// The interval at which an attached terminal gets new output.
@@ -59,7 +57,7 @@ fn ask_hidden(question: &str) -> Result<String> {
 /// Connects this terminal to a console, key by key, until the user leaves or the VM is switched off.
 pub fn attach(socket: &Path, name: &str) -> Result<()> {
     ensure!(terminal::is_there(), "this needs a terminal; in a script, add the command to run");
-    let mut line = UnixStream::connect(socket).with_context(|| console::is_off(name))?;
+    let mut line = UnixStream::connect(socket).with_context(|| is_off(name))?;
     line.set_read_timeout(Some(std::time::Duration::from_millis(POLL_MS)))?;
     println!("Attached to {name}. Ctrl-] leaves.");
     let terminal = Terminal::open()?;
@@ -77,4 +75,9 @@ pub fn attach(socket: &Path, name: &str) -> Result<()> {
             Input::Typed(_) | Input::End => return Ok(stdout().write_all(b"\r\n")?),
         }
     }
+}
+
+/// What to tell of a console without a VM.
+pub fn is_off(name: &str) -> String {
+    format!("{name} is off; `cargo xtask kit start` boots it")
 }
