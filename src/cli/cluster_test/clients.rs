@@ -111,15 +111,15 @@ fn all_up_at(watched: &[Watched], cluster: &Cluster, roll: &Roll) -> Option<Inst
     if watched.is_empty() {
         return None;
     }
-    let mut at = Instant::now();
+    let mut owners = NodeSet::EMPTY;
     let services: Services = AGENT.report().ok()?;
     for Watched { name, addresses } in watched {
         let service = services.named(name).filter(|service| service.state == ServiceState::Running)?;
         if !addresses.iter().copied().all(answers) {
             return None;
         }
-        let owner = node_named(cluster, service.owner.as_ref()?)?;
-        at = at.min(roll.heard().nodes.get(&owner)?.reports.last);
+        owners.insert(node_named(cluster, service.owner.as_ref()?)?);
     }
-    Some(at)
+    let heard = roll.heard();
+    owners.iter().map(|owner| heard.nodes[&owner].reports.last).min()
 }
