@@ -60,6 +60,8 @@ pub enum Path {
     Gone,
     /// Inquiries and reservation commands go to LUN 1 in place of LUN 0, as after a wrong mapping. Writes are spared.
     Misdirected,
+    /// The reservation commands for LUN 1 go to LUN 3. So they all succeed, and LUN 1 refuses nobody.
+    Unenforced,
     /// Closes all connections, including new ones. The initiator retries forever, and its commands wait.
     Cut,
 }
@@ -76,6 +78,7 @@ impl fmt::Display for Path {
             Self::Errors => out.write_str("failing reads and writes"),
             Self::Gone => out.write_str("unmapped by the target"),
             Self::Misdirected => out.write_str("mapped to another LUN"),
+            Self::Unenforced => out.write_str("without enforced reservations"),
             Self::Cut => out.write_str("cut"),
         }
     }
@@ -404,8 +407,9 @@ fn spoil(pdu: &mut [u8], path: Path) {
         }
         // SPC-4: INQUIRY, and PERSISTENT RESERVE IN and OUT.
         Path::Misdirected if matches!(pdu[CDB_AT], 0x12 | 0x5e | 0x5f) => pdu[LUN_AT + 1] = 1,
+        Path::Unenforced if matches!(pdu[CDB_AT], 0x5e | 0x5f) && pdu[LUN_AT + 1] == 1 => pdu[LUN_AT + 1] = 3,
         Path::Good | Path::Slow(_) | Path::Throttled(_) | Path::Hang | Path::Blocked | Path::Cut => {}
-        Path::WriteErrors(_) | Path::Misdirected => {}
+        Path::WriteErrors(_) | Path::Misdirected | Path::Unenforced => {}
     }
 }
 

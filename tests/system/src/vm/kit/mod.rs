@@ -5,6 +5,7 @@ mod hyperv;
 mod libvirt;
 mod life;
 mod trial_kit;
+mod unsound;
 
 use anyhow::Result;
 use quorate_lab::story::Story;
@@ -18,6 +19,10 @@ pub const TRIALS: &[(&str, Trial)] = &[
     ("life", life::run),
     ("libvirt", libvirt::run),
     ("boot", boot::run),
+    ("accepts-fenced-writes", unsound::accepts_fenced_writes),
+    ("forgets-keys", unsound::forgets_keys),
+    ("loses-writes", unsound::loses_writes),
+    ("causes-nothing", unsound::causes_nothing),
     ("hyperv", |_, story| hyperv::life(story)),
     ("hyperv-short", |_, story| hyperv::short(story)),
 ];
