@@ -850,7 +850,7 @@ function Enter-Terminal([string]$Name) {
     $sequences = @{ UpArrow = '[A'; DownArrow = '[B'; RightArrow = '[C'; LeftArrow = '[D'; Home = '[H'; End = '[F' }
     $sequences.Delete = '[3~'
     $line = Open-Line $Name
-    Write-Host "This is the console of $Name. Ctrl-] leaves it."
+    Write-Host "This is the console of $Name. Ctrl-] or Ctrl-5 leaves it."
     [Console]::TreatControlCAsInput = $true
     try {
         Send-Text $line "`r"
@@ -859,7 +859,9 @@ function Enter-Terminal([string]$Name) {
             $typed = ''
             while ([Console]::KeyAvailable) {
                 $key = [Console]::ReadKey($true)
-                if ([int]$key.KeyChar -eq 0x1d) { return }
+                # Terminals send the same for Ctrl-5, which keyboards without a key for ] have too.
+                $isControlFive = $key.Key -eq 'D5' -and $key.Modifiers -eq 'Control'
+                if ([int]$key.KeyChar -eq 0x1d -or $isControlFive) { return }
                 if ($sequences.ContainsKey("$($key.Key)")) {
                     $typed += "$([char]0x1b)$($sequences["$($key.Key)"])"
                 } elseif ([int]$key.KeyChar -ne 0) {
@@ -883,7 +885,8 @@ function Request-Operator([string]$Text) {
     if (-not $CanAsk) { return 'skip only an operator can cause this on Hyper-V' }
     Write-Wrapped $Text
     do { $answer = Read-Host 'Type done when you have done that, or skip' } until ($answer -in 'done', 'skip')
-    "$($answer.ToLowerInvariant()) by the operator"
+    if ($answer -eq 'done') { return 'done by the operator' }
+    'skip the operator has left it out'
 }
 
 function Invoke-PowerLoss($Run) {
