@@ -99,7 +99,7 @@ impl Machine {
     pub fn card(&self) -> [String; 4] {
         let (wire, mac) = match &self.role {
             Role::Node(Node { wire, mac, .. }) => {
-                (format!("stream,server=off,addr.type=unix,addr.path={}", escaped(wire)), format!(",mac={mac}"))
+                (format!("stream,server=on,addr.type=unix,addr.path={}", escaped(wire)), format!(",mac={mac}"))
             }
             Role::Storage(Target { tcp_port, .. }) => {
                 (format!("user,restrict=on,ipv6=off,hostfwd=tcp:127.0.0.1:{tcp_port}-:3260"), String::new())

@@ -199,7 +199,8 @@ impl Site {
                 return Ok(());
             }
             place::remove_file(&self.detached_mark(name))?;
-            self.hypervisor.power_on(&self.machine(name)?)
+            self.hypervisor.power_on(&self.machine(name)?)?;
+            self.switch().set_link(self.node(name)?.port, true)
         })
     }
 

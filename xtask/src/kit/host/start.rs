@@ -44,11 +44,11 @@ impl Site {
 
     fn start_switch(&mut self) -> Result<()> {
         if !self.switch().daemon().is_running()? {
-            // A card connects to the switch only when its VM starts.
-            self.power_off(&self.names())?;
             self.switch().start(self.manifest.gateway, self.manifest.prefix)?;
         }
-        self.record.nodes.iter().try_for_each(|node| self.switch().set_link(node.port, true))?;
+        for name in self.nodes_with(Power::On)? {
+            self.switch().set_link(self.node(&name)?.port, true)?;
+        }
         self.forward_page()
     }
 

@@ -3,17 +3,20 @@
 use std::net::Ipv4Addr;
 use std::os::fd::AsRawFd;
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use serde_json::json;
 use socket2::{Domain, SockFilter, Socket, Type};
 
-use super::daemon::{Daemon, escaped};
+use super::daemon::Daemon;
 use super::place::Place;
 use crate::qemu::BARE;
 
 /// One for each node of the largest cluster. They count from 0.
 pub const PORTS: u8 = 16;
+const CONNECTS_WITHIN: Duration = Duration::from_millis(100);
+const LISTENS_WITHIN: Duration = Duration::from_secs(30);
 const ETHERTYPE_AT: u32 = 12;
 const ARP: u32 = 0x0806;
 /// The router's MAC address is this, followed by its IP address.
@@ -26,7 +29,7 @@ impl Switch<'_> {
         Daemon { place: self.0, name: "kit_switch" }
     }
 
-    /// The socket to which a node's card connects.
+    /// The socket on which a node's card listens.
     pub fn socket(&self, port: u8) -> PathBuf {
         self.0.socket(&format!("port{port}"), "net")
     }
@@ -37,7 +40,7 @@ impl Switch<'_> {
         // QEMU wants addresses for its DNS and DHCP. No node can have these two.
         let (network, broadcast) = (gateway & mask, gateway | !mask);
         let [outer, inner] = router_cable(gateway)?;
-        let mut ends = vec![
+        let ends = [
             format!(
                 "user,id=router,restrict=on,ipv6=off,net={network}/{prefix},host={gateway},dns={network},\
                  dhcpstart={broadcast}"
@@ -48,20 +51,39 @@ impl Switch<'_> {
             "hubport,id=to-inner,hubid=1,netdev=inner".into(),
             "hubport,id=to-router,hubid=1,netdev=router".into(),
         ];
-        for port in 0..PORTS {
-            let socket = escaped(&self.socket(port));
-            ends.push(format!("stream,id=wire{port},server=on,addr.type=unix,addr.path={socket}"));
-            ends.push(format!("hubport,id=port{port},hubid=0,netdev=wire{port}"));
-        }
         let mut arguments: Vec<String> = BARE.map(String::from).into();
         arguments.extend(["-name", "kit_switch", "-machine", "none"].map(String::from));
         arguments.extend(ends.into_iter().flat_map(|end| ["-netdev".into(), end]));
         self.daemon().start(&arguments)
     }
 
-    /// Lets a port pass or drop all frames.
+    /// Connects a port to the card of its running VM, or disconnects it. A VM that has just started needs this.
+    ///
+    /// The switch has to be the client: QEMU 7.2 blocks on a socket that it has accepted, so one VM that is paused or
+    /// boots would stop all traffic.
     pub fn set_link(&self, port: u8, up: bool) -> Result<()> {
-        self.daemon().qmp("set_link", json!({ "name": format!("port{port}"), "up": up })).map(drop)
+        let (hub_end, wire) = (format!("port{port}"), format!("wire{port}"));
+        let started = Instant::now();
+        loop {
+            for id in [&hub_end, &wire] {
+                // It fails for a port that was never connected.
+                let _ = self.daemon().qmp("netdev_del", json!({ "id": id }));
+            }
+            if !up {
+                return Ok(());
+            }
+            let address = json!({ "type": "unix", "path": self.socket(port) });
+            self.daemon()
+                .qmp("netdev_add", json!({ "type": "stream", "id": wire, "server": false, "addr": address }))?;
+            // QEMU listens and connects in the background.
+            std::thread::sleep(CONNECTS_WITHIN);
+            let is_connected = |line: &str| line.contains(&format!("{wire}:")) && line.contains("unix:");
+            if self.monitor("info network")?.lines().any(is_connected) {
+                let end = json!({ "type": "hubport", "id": hub_end, "hubid": 0, "netdev": wire });
+                return self.daemon().qmp("netdev_add", end).map(drop);
+            }
+            ensure!(started.elapsed() < LISTENS_WITHIN, "no VM listens on {}", self.socket(port).display());
+        }
     }
 
     /// Forwards a TCP port of the host's loopback to port 80 of `web`. False if that port cannot be had.

@@ -107,7 +107,6 @@ impl Site {
         }
         self.install(node)?;
         if is_running {
-            self.switch().set_link(self.node(name)?.port, true)?;
             self.power_on(std::slice::from_ref(name))?;
             self.wait_mounted(name)?;
         }

@@ -183,8 +183,8 @@ impl Machines {
         convert(vhdx, &image)?;
         let (wire, login) = (self.switch().socket(port), Some(self.storage().login(port)));
         let role = Role::Node(Node { image, unpacked: None, mac: node.mac, wire, login });
-        self.switch().set_link(port, true)?;
         self.qemu.power_on(&Machine { name, memory_mib, console: console.clone(), role })?;
+        self.switch().set_link(port, true)?;
         Ok(console.to_string_lossy().into())
     }
 
