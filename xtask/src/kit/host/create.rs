@@ -7,12 +7,11 @@ use anyhow::{Result, bail, ensure};
 use fs_err as fs;
 
 use super::daemon::QEMU;
-use super::libvirt;
 use super::place::Place;
 use super::record::Record;
 use super::site::{FOLDER, Site};
-use super::storage;
 use super::user::{self, say};
+use super::{libvirt, storage, switch};
 use crate::kit::manifest::{self, Manifest};
 use crate::{apt, process};
 
@@ -91,6 +90,9 @@ impl Site {
         let mut names: Vec<&str> = self.manifest.nodes.iter().map(|node| node.name.as_str()).collect();
         names.push(storage::NAME);
         let mut obstacles = self.hypervisor.obstacles(&names);
+        for node in self.manifest.nodes.iter().filter(|node| [storage::NAME, switch::NAME].contains(&&*node.name)) {
+            obstacles.push(format!("the kit needs the name {} itself; rename that node in cluster.toml", node.name));
+        }
         if self.record.id != self.manifest.id {
             obstacles.push(format!("{FOLDER}/ has the VMs of an earlier kit; `cargo xtask kit remove` deletes them"));
         }

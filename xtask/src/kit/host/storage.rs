@@ -18,7 +18,7 @@ use crate::image::kernel::Kernel;
 use crate::process;
 use crate::qemu::{lio, toolbox};
 
-/// The name of the VM. No node can have it.
+/// The name of the VM.
 pub const NAME: &str = "kit_storage";
 pub const IQN: &str = "iqn.2016-01.test.quorate:kit";
 pub const CHAP_USER: &str = "kit";

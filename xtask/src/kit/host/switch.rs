@@ -13,6 +13,8 @@ use super::daemon::Daemon;
 use super::place::Place;
 use crate::qemu::BARE;
 
+/// The name of the process.
+pub const NAME: &str = "kit_switch";
 /// One for each node of the largest cluster. They count from 0.
 pub const PORTS: u8 = 16;
 const CONNECTS_WITHIN: Duration = Duration::from_millis(100);
@@ -26,7 +28,7 @@ pub struct Switch<'a>(pub &'a Place);
 
 impl Switch<'_> {
     pub fn daemon(&self) -> Daemon<'_> {
-        Daemon { place: self.0, name: "kit_switch" }
+        Daemon { place: self.0, name: NAME }
     }
 
     /// The socket on which a node's card listens.
@@ -52,7 +54,7 @@ impl Switch<'_> {
             "hubport,id=to-router,hubid=1,netdev=router".into(),
         ];
         let mut arguments: Vec<String> = BARE.map(String::from).into();
-        arguments.extend(["-name", "kit_switch", "-machine", "none"].map(String::from));
+        arguments.extend(["-name", NAME, "-machine", "none"].map(String::from));
         arguments.extend(ends.into_iter().flat_map(|end| ["-netdev".into(), end]));
         self.daemon().start(&arguments)
     }
