@@ -40,6 +40,7 @@ Asks nothing. Faults that only an operator can cause are left out.
 .EXAMPLE
 .\Kit.ps1 console node1 'quorate status'
 #>
+
 #Requires -Version 5.1
 [CmdletBinding(PositionalBinding = $false)]
 param(
@@ -266,7 +267,20 @@ function Get-AttributeProblem([string]$File) {
     if ($bad) { "Hyper-V refuses $File, which is marked as $bad. Use a folder without that attribute." }
 }
 
+# The first `create` takes the kit's folder away from other accounts, which must not hit the files of others.
+function Get-StrangerProblem {
+    if ($Record) { return }
+    $own = 'Kit.ps1', 'kit.json', 'cluster.toml', 'cluster.cred', 'node.vhdx', 'data.vhdx', 'qdisk.vhdx', 'files',
+        'host', 'host.json.new', 'report.txt', "$($Kit.name).zip"
+    $names = [IO.Directory]::GetFileSystemEntries($PSScriptRoot) | ForEach-Object { [IO.Path]::GetFileName($_) }
+    $stranger = $names | Where-Object { $own -notcontains $_ -and $_ -notlike '.*' } | Select-Object -First 1
+    if (-not $stranger) { return }
+    "'$stranger' is not part of the kit, and other accounts would lose access to it. " +
+        "Move it out of $PSScriptRoot, or unpack the kit into an empty folder."
+}
+
 function Get-FileProblems {
+    Get-StrangerProblem
     if ($PSScriptRoot.StartsWith('\\') -or $PSScriptRoot -eq [IO.Path]::GetPathRoot($PSScriptRoot)) {
         'The kit needs a folder of its own on a local drive, to keep its keys from other users.'
     }
@@ -446,6 +460,8 @@ function Initialize-Switch {
     }
     if (Get-NetIPAddress -AddressFamily IPv4 | Where-Object { $_.IPAddress -eq $Kit.gateway }) { return }
     $adapter = "vEthernet ($($Record.switch))"
+    # Otherwise the domain's DNS would give this address to clients of the host, which cannot reach it.
+    Set-DnsClient -InterfaceAlias $adapter -RegisterThisConnectionsAddress $false
     New-NetIPAddress -InterfaceAlias $adapter -IPAddress $Kit.gateway -PrefixLength $Kit.prefix | Out-Null
 }
 
@@ -599,7 +615,11 @@ function Stop-Power([string[]]$Names) {
     $vms = @($Names | ForEach-Object { Get-NodeVM $_ })
     $vms | Where-Object { "$($_.State)" -like '*Saved*' } | ForEach-Object { Remove-VMSavedState -VM $_ }
     $powered = @($vms | Where-Object { "$($_.State)" -notmatch 'Off|Saved' })
-    if ($powered) { Stop-VM -VM $powered -TurnOff -Force }
+    if (-not $powered) { return }
+    # Without jobs, each VM would run on until the one before it is off.
+    $jobs = @($powered | ForEach-Object { Stop-VM -VM $_ -TurnOff -Force -AsJob })
+    Wait-Job -Job $jobs | Out-Null
+    try { Receive-Job -Job $jobs | Out-Null } finally { Remove-Job -Job $jobs }
 }
 
 function Stop-PausedNodes {

@@ -69,6 +69,12 @@ function Assert-Switch([string]$Name, [string]$Computer) {
     Assert-That ($Registry.Switches[$Name].Hosts -contains $Computer) "$Computer has no switch $Name"
 }
 
+function Find-SwitchOf([string]$Adapter) {
+    $name = $Adapter -replace '^vEthernet \((.*)\)$', '$1'
+    Assert-Switch $name $ThisHost
+    $Registry.Switches[$name]
+}
+
 function Assert-Cluster { Assert-That $Facts.volume 'the cluster service is not running' }
 
 function Test-Shareable([string]$Path) {
@@ -147,7 +153,9 @@ $Behaviour = @{
             if ($p.TurnOff) { Send-Order kill $vm } else { Stop-Guest $vm }
             $vm.State = 'Off'
         }
-    }, 'VM TurnOff Force'
+        # The work is done, but the caller needs a real job to wait for.
+        if ($p.AsJob) { Start-ThreadJob {} }
+    }, 'VM TurnOff Force AsJob'
     'Suspend-VM' = {
         $vm = Find-Owners $p.VM
         Assert-State $vm Running
@@ -218,8 +226,11 @@ $Behaviour = @{
             [pscustomobject]@{ InterfaceAlias = $alias; IPAddress = $address; PrefixLength = [byte]$prefix }
         }
     }, 'AddressFamily'
+    'Set-DnsClient' = {
+        (Find-SwitchOf $p.InterfaceAlias[0]).IsKeptFromDns = -not $p.RegisterThisConnectionsAddress
+    }, 'InterfaceAlias RegisterThisConnectionsAddress'
     'New-NetIPAddress' = {
-        Assert-Switch ($p.InterfaceAlias -replace '^vEthernet \((.*)\)$', '$1') $ThisHost
+        Assert-That (Find-SwitchOf $p.InterfaceAlias).IsKeptFromDns 'the host would register the address in DNS'
         Assert-That (-not $Registry.Addresses[$p.InterfaceAlias]) 'the address exists'
         $Registry.Addresses[$p.InterfaceAlias] = "$($p.IPAddress)/$($p.PrefixLength)"
     }, 'InterfaceAlias IPAddress PrefixLength'
