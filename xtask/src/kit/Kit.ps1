@@ -258,6 +258,8 @@ function New-Plan {
         is_clustered = $Switch -and $storage -ne 'filter' -and @(Get-ClusterHosts).Count -gt 0
         disks = @()
         is_growth_due = $false
+        # Get-VHD works on a disk in use only from the host that uses it.
+        data_bytes = 0
         nodes = @()
     }
 }
@@ -480,12 +482,15 @@ function Initialize-SharedDisk([string]$Name) {
     if (-not (Test-VHD -Path $disk -SupportPersistentReservations)) {
         throw "$($Record.place) has no persistent reservations (Test-VHD). Run .\Kit.ps1 remove, and change -Path."
     }
-    if ($Name -eq 'data') { Expand-DataDisk }
+    if ($Name -eq 'data') {
+        $Record.data_bytes = [long](Get-VHD $disk).Size
+        Expand-DataDisk
+    }
     $Record.disks += $Name
     Save-Record
 }
 
-function Get-MissingDataBytes { [Math]::Max([long]0, $Kit.data_bytes - [long](Get-VHD (Get-SharedDisk 'data')).Size) }
+function Get-MissingDataBytes { [Math]::Max([long]0, $Kit.data_bytes - [long]$Record.data_bytes) }
 
 function Expand-DataDisk {
     if ((Get-MissingDataBytes) -eq 0) { return }
@@ -493,6 +498,8 @@ function Expand-DataDisk {
     $Record.is_growth_due = $true
     Save-Record
     Resize-VHD -Path (Get-SharedDisk 'data') -SizeBytes $Kit.data_bytes
+    $Record.data_bytes = $Kit.data_bytes
+    Save-Record
 }
 
 function Copy-Image([string]$Name) {
@@ -1145,7 +1152,7 @@ function Expand-FileSystem {
     $names = @(Get-KeptNodes)
     Wait-Mounted $names
     Write-Wrapped "Growing $($Kit.directory)"
-    $sectors = [long]((Get-VHD (Get-SharedDisk 'data')).Size / 512)
+    $sectors = [long]($Record.data_bytes / 512)
     $rescan = 'cd /sys/class/scsi_disk/*:1/device && for try in $(seq 60); do echo 1 >rescan; ' +
         "[ `$(cat block/*/size) -ge $sectors ] && exit; sleep 1; done; echo 'The disk has its old size.'; false"
     $names | ForEach-Object { Invoke-Checked $_ $rescan } | Out-Null
