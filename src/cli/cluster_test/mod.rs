@@ -197,10 +197,11 @@ fn confirm(site: &Site, trials: &[Trial], preface: &str, dialogue: &mut Dialogue
 impl Examiner<'_> {
     /// Returns the reason if the test cannot begin.
     fn run_all(&mut self) -> Result<Option<String>, Stopped> {
+        let saved_s = self.state.saved_s;
         self.look();
         if let Some(current) = self.state.current.clone() {
             self.dialogue.say(&format!("Going on with the trial {}.", current.entry.trial.name()));
-            self.go_on(&current)?;
+            self.go_on(&current, saved_s)?;
             self.close_trial();
         } else if !self.state.results.is_empty() {
             self.recover()?;

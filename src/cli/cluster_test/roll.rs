@@ -26,6 +26,8 @@ pub struct Entry {
     pub records: u32,
     /// When the last record was reported.
     pub wrote: Option<Instant>,
+    /// Between two records in this trial.
+    waits: Gaps,
     /// A task, its number, and the witness that it is for. A later witness of the node must not repeat it.
     task: Option<(u32, Task, u32)>,
     /// The end of that task. It is kept here because the node may reset.
@@ -38,8 +40,10 @@ pub struct Heard {
     /// The confirmed records of each ledger.
     pub ledgers: BTreeMap<u32, u32>,
     /// Between two records of any nodes, in the whole trial and since its fault was asked for.
-    pub waits: Gaps,
+    waits: Gaps,
     pub stalls: Gaps,
+    /// The pause of each witness between two records.
+    interval_ms: u32,
 }
 
 #[derive(Clone)]
@@ -51,7 +55,19 @@ impl Roll {
         let entries = site.cluster.nodes.iter().map(|node| {
             let address = SocketAddr::new(node.addresses[0].ip, node.addresses[0].port);
             let reports = Gaps::new();
-            (node.id, Entry { address, report: None, reports, records: 0, wrote: None, task: None, outcome: None })
+            (
+                node.id,
+                Entry {
+                    address,
+                    report: None,
+                    reports,
+                    records: 0,
+                    wrote: None,
+                    waits: reports,
+                    task: None,
+                    outcome: None,
+                },
+            )
         });
         let nodes: BTreeMap<NodeId, Entry> = entries.collect();
         let socket = UdpSocket::bind((nodes[&site.me].address.ip(), 0))?;
@@ -59,7 +75,7 @@ impl Roll {
         let writers = if site.place.service.is_some() { 1 } else { nodes.len() as u32 };
         let examiner = socket.local_addr()?;
         let call = Call { run, examiner, witness: None, interval_ms: writers * RECORD_EVERY_MS, task: None };
-        let heard = Heard { nodes, ledgers, waits: Gaps::new(), stalls: Gaps::new() };
+        let heard = Heard { nodes, ledgers, waits: Gaps::new(), stalls: Gaps::new(), interval_ms: call.interval_ms };
         let roll = Roll(Arc::new(Mutex::new(heard)));
         let (theirs, key) = (roll.clone(), site.key.clone());
         std::thread::Builder::new().spawn(move || theirs.call(&socket, &key, &call))?;
@@ -121,6 +137,7 @@ impl Heard {
             self.ledgers.insert(report.ledger.id, report.ledger.confirmed);
             entry.records += report.ledger.confirmed - known;
             entry.wrote = Some(now);
+            entry.waits.mark(now);
             self.waits.mark(now);
             self.stalls.mark(now);
         }
@@ -151,6 +168,18 @@ impl Heard {
     /// The longest time between two reports of one of these nodes.
     pub fn pause_ms(&self, nodes: NodeSet) -> u32 {
         nodes.iter().map(|node| self.nodes[&node].reports.longest_ms()).max().unwrap_or(0)
+    }
+
+    /// The longest time in which no node has written, or one of `writers` had to wait. The node that has had the lock
+    /// last may go on while all others are blocked.
+    pub fn wait_ms(&self, writers: NodeSet) -> u32 {
+        let own = writers.iter().map(|node| self.nodes[&node].waits.longest_ms().saturating_sub(self.interval_ms));
+        own.fold(self.waits.longest_ms(), u32::max)
+    }
+
+    pub fn forget_waits(&mut self) {
+        self.nodes.values_mut().for_each(|entry| entry.waits = Gaps::new());
+        self.waits = Gaps::new();
     }
 
     /// Forgets the gaps between reports, and the stalls.

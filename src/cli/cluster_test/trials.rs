@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use super::clients::{Clients, node_named};
 use super::dialogue::{Action, Stopped};
 use super::examiner::{Examiner, Mark};
-use super::gap::Gaps;
 use super::site::AGENT;
 use super::state::{Current, Entry};
 use crate::api::Exit;
@@ -80,10 +79,9 @@ impl Examiner<'_> {
         self.finish()
     }
 
-    /// Ends the trial that was under way when an earlier examiner stopped.
-    pub fn go_on(&mut self, current: &Current) -> Step {
+    /// Ends the trial that was under way when an earlier examiner stopped, after its last save at `saved_s`.
+    pub fn go_on(&mut self, current: &Current, saved_s: u32) -> Step {
         let Entry { trial, seen, .. } = &current.entry;
-        let saved_s = self.state.saved_s;
         self.clients.watch(&self.site.cluster, &current.services, false);
         if *trial != Trial::PowerLoss {
             self.skip("the test was interrupted");
@@ -143,7 +141,7 @@ impl Examiner<'_> {
         let incarnations = self.sight.incarnations.clone();
         let entry = Entry { trial, seen, note: Note::new() };
         self.state.current = Some(Current { entry, incarnations, services: services.clone() });
-        self.roll.heard().waits = Gaps::new();
+        self.roll.heard().forget_waits();
         services
     }
 
@@ -256,7 +254,9 @@ impl Examiner<'_> {
 
     fn finish(&mut self) -> Step {
         self.recover()?;
-        let write_wait_ms = self.roll.heard().waits.longest_ms();
+        let writers =
+            if self.site.place.service.is_some() { NodeSet::EMPTY } else { self.all().without(self.dropped()) };
+        let write_wait_ms = self.roll.heard().wait_ms(writers);
         self.seen().write_wait_ms = Some(write_wait_ms);
         self.seen().service_wait_ms = self.clients.wait_ms();
         self.check_ledgers()
