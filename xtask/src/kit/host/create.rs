@@ -1,13 +1,12 @@
 //! `create` and `remove`.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, bail, ensure};
 use fs_err as fs;
 
 use super::daemon::QEMU;
-use super::place::Place;
 use super::record::Record;
 use super::site::{FOLDER, Site};
 use super::user::{self, say};
@@ -51,7 +50,7 @@ impl Site {
             bail!("the kit cannot run here, and nothing was changed:\n- {}", obstacles.join("\n- "));
         }
         if is_new {
-            site.record.sockets = Place::create(&site.place.files)?.sockets;
+            site.record.claim(&site.place.files)?;
             site = Self::new(site.folder, site.manifest, site.record);
         }
         site.record.wanted_port = choices.port.unwrap_or(site.record.wanted_port);
@@ -75,13 +74,10 @@ impl Site {
             id: manifest.id.clone(),
             name: manifest.name.clone(),
             libvirt,
-            sockets: PathBuf::new(),
             storage_port: storage::free_tcp_port()?,
             wanted_port: WEB_PORT,
-            web_port: None,
             version: manifest.version,
-            grown_bytes: 0,
-            nodes: Vec::new(),
+            ..Record::default()
         };
         Ok(Self::new(fs::canonicalize(folder)?, manifest, record))
     }

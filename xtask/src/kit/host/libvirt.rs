@@ -16,7 +16,7 @@ use crate::process;
 pub struct Libvirt {
     pub place: Place,
     pub uri: String,
-    /// The id of the kit.
+    /// The id of host/.
     pub id: String,
     /// The cluster's name, with which the names of the domains begin.
     pub cluster: String,
@@ -84,7 +84,7 @@ impl Hypervisor for Libvirt {
         for name in names {
             let domain = self.domain_name(name);
             if self.virsh(&["domuuid", &domain]).is_ok_and(|uuid| uuid != self.uuid(name).to_string()) {
-                obstacles.push(format!("the domain {domain} is not of this kit; rename it or the cluster"));
+                obstacles.push(format!("the domain {domain} was not made from this folder; rename or remove it"));
             }
         }
         obstacles

@@ -1,18 +1,27 @@
 //! host/host.json: what the host has made of a kit so far.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use anyhow::{Context, Result};
 use fs_err as fs;
 use serde::{Deserialize, Serialize};
 
+use super::place::Place;
+use crate::config::random_hex;
+
 const FILE: &str = "host.json";
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Record {
     /// The id of the kit, and the cluster's name, when the VMs were made.
     pub id: String,
     pub name: String,
+    /// Drawn for each host/, since all copies of a kit have the same `id`.
+    pub host_id: String,
+    /// That of host/. Another one shows that the folder is a copy.
+    pub inode: Inode,
     /// The URI of libvirt, or `None` for plain QEMU.
     pub libvirt: Option<String>,
     pub sockets: PathBuf,
@@ -26,6 +35,21 @@ pub struct Record {
     /// The size of the data disk to which the GFS2 was last grown.
     pub grown_bytes: u64,
     pub nodes: Vec<Made>,
+}
+
+/// What a directory keeps when it is renamed, and a copy of it does not get.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Inode {
+    number: u64,
+    /// Numbers are reused, and repeat on other file systems. A device's number may change with each boot.
+    born: Option<SystemTime>,
+}
+
+impl Inode {
+    pub fn of(directory: &Path) -> Result<Self> {
+        let found = fs::metadata(directory)?;
+        Ok(Self { number: found.ino(), born: found.created().ok() })
+    }
 }
 
 /// The VM of a node.
@@ -48,6 +72,22 @@ impl Record {
             return Ok(None);
         }
         serde_json::from_str(&fs::read_to_string(&path)?).with_context(|| format!("{} is damaged", path.display()))
+    }
+
+    /// Makes this the record of a new or a copied directory, which shares nothing with the VMs of any other.
+    pub fn claim(&mut self, files: &Path) -> Result<()> {
+        self.sockets = Place::create(files)?.sockets;
+        self.host_id = random_hex::<16>();
+        self.inode = Inode::of(files)?;
+        self.web_port = None;
+        for entry in fs::read_dir(files)? {
+            let path = entry?.path();
+            // In a copy made of hard links, such a file has the lock of the original's process.
+            if path.extension().is_some_and(|extension| extension == "pid") {
+                fs::remove_file(path)?;
+            }
+        }
+        self.write(files)
     }
 
     pub fn write(&self, files: &Path) -> Result<()> {

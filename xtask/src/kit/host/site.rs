@@ -12,7 +12,7 @@ use super::hypervisor::{self, Hypervisor, Machine, Power, Role};
 use super::libvirt::Libvirt;
 use super::place::{self, Place};
 use super::qemu::Qemu;
-use super::record::{Made, Record};
+use super::record::{Inode, Made, Record};
 use super::storage::{LUNS, Storage};
 use super::switch::{PORTS, Switch};
 use super::user::say;
@@ -46,6 +46,10 @@ impl Site {
         let folder = fs::canonicalize(folder)?;
         let files = folder.join(FOLDER);
         let Some(mut record) = Record::read(&files)? else { return Ok(None) };
+        if record.inode != Inode::of(&files)? {
+            say("This folder is a copy. Its VMs are its own, and they are off.");
+            record.claim(&files)?;
+        }
         if !(Place { files: files.clone(), sockets: record.sockets.clone() }).owns_sockets() {
             record.sockets = Place::create(&files)?.sockets;
             record.write(&files)?;
@@ -61,9 +65,12 @@ impl Site {
     pub(super) fn new(folder: PathBuf, manifest: Manifest, record: Record) -> Self {
         let place = Place { files: folder.join(FOLDER), sockets: record.sockets.clone() };
         let hypervisor: Box<dyn Hypervisor> = match record.libvirt.clone() {
-            Some(uri) => {
-                Box::new(Libvirt { place: place.clone(), uri, id: record.id.clone(), cluster: record.name.clone() })
-            }
+            Some(uri) => Box::new(Libvirt {
+                place: place.clone(),
+                uri,
+                id: record.host_id.clone(),
+                cluster: record.name.clone(),
+            }),
             None => Box::new(Qemu(place.clone())),
         };
         Self { folder, manifest, record, place, hypervisor }
@@ -262,4 +269,69 @@ pub fn wait_for(what: &str, within: Duration, mut holds: impl FnMut() -> Result<
         std::thread::sleep(RETRY_AFTER);
         Ok(None)
     })
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use std::ops::{Deref, DerefMut};
+
+    use super::*;
+
+    /// A site that removes its sockets when it is dropped.
+    pub struct Found(Site);
+
+    impl Found {
+        pub fn at(folder: &Path) -> Self {
+            Self(Site::open(folder).unwrap())
+        }
+
+        /// A kit whose only node, anna, is off.
+        pub fn new(folder: &Path) -> Self {
+            let manifest = serde_json::json!({
+                "id": "1", "name": "acme", "version": 1, "image_sha256": "", "memory_mib": 512, "gateway": "10.0.0.1",
+                "prefix": 24, "directory": "/storage", "data_bytes": 0, "nodes": [],
+            });
+            fs::create_dir(folder).unwrap();
+            fs::write(folder.join(manifest::FILE), manifest.to_string()).unwrap();
+            let anna = Made { name: "anna".into(), mac: "".into(), port: 0, memory_mib: 512, image_sha256: "".into() };
+            Record { nodes: vec![anna], ..Record::default() }.claim(&folder.join(FOLDER)).unwrap();
+            Self::at(folder)
+        }
+    }
+
+    impl Deref for Found {
+        type Target = Site;
+
+        fn deref(&self) -> &Site {
+            &self.0
+        }
+    }
+
+    impl DerefMut for Found {
+        fn deref_mut(&mut self) -> &mut Site {
+            &mut self.0
+        }
+    }
+
+    impl Drop for Found {
+        fn drop(&mut self) {
+            let _ = fs::remove_dir_all(&self.place.sockets);
+        }
+    }
+
+    #[test]
+    fn a_copy_has_its_own_vms_and_a_moved_folder_keeps_them() {
+        let dir = tempfile::tempdir().unwrap();
+        let [first, copied, moved] = ["first", "copied", "moved"].map(|name| dir.path().join(name));
+        let original = Found::new(&first);
+        fs::write(original.place.file("anna", "pid"), "").unwrap();
+        process::output(Command::new("cp").arg("-al").arg(&first).arg(&copied)).unwrap();
+        fs::rename(&first, &moved).unwrap();
+        let (copy, same) = (Found::at(&copied), Found::at(&moved));
+        assert_ne!(copy.record.host_id, original.record.host_id);
+        assert_ne!(copy.place.sockets, original.place.sockets);
+        assert!(!copy.place.file("anna", "pid").exists() && same.place.file("anna", "pid").exists());
+        assert_eq!((&same.record.host_id, &same.place.sockets), (&original.record.host_id, &original.place.sockets));
+        assert_eq!(Found::at(&copied).record.host_id, copy.record.host_id);
+    }
 }
