@@ -136,3 +136,57 @@ pub fn firmware() -> Result<[PathBuf; 2]> {
     let package = apt::unpack(&firmware.package, &[&firmware.package])?;
     Ok([package.join(firmware.code), package.join(firmware.variables)])
 }
+
+/// A hypervisor with one node, anna, which has no console.
+#[cfg(test)]
+pub struct OneNode(pub Mutex<Power>);
+
+#[cfg(test)]
+impl Hypervisor for OneNode {
+    fn power(&self, name: &str) -> Result<Power> {
+        Ok(if name == "anna" { *self.0.lock().unwrap() } else { Power::Off })
+    }
+
+    fn power_off(&self, name: &str) -> Result<()> {
+        if name == "anna" {
+            *self.0.lock().unwrap() = Power::Off;
+        }
+        Ok(())
+    }
+
+    fn describe(&self) -> Result<String> {
+        unreachable!()
+    }
+
+    fn obstacles(&self, _: &[&str]) -> Vec<String> {
+        unreachable!()
+    }
+
+    fn define(&self, _: &Machine) -> Result<()> {
+        unreachable!()
+    }
+
+    fn forget(&self, _: &str) -> Result<()> {
+        unreachable!()
+    }
+
+    fn power_on(&self, _: &Machine) -> Result<()> {
+        unreachable!()
+    }
+
+    fn pause(&self, _: &str) -> Result<()> {
+        unreachable!()
+    }
+
+    fn resume(&self, _: &str) -> Result<()> {
+        unreachable!()
+    }
+
+    fn detach_disks(&self, _: &str) -> Result<()> {
+        unreachable!()
+    }
+
+    fn grow_data(&self, _: &str, _: u64) -> Result<()> {
+        unreachable!()
+    }
+}

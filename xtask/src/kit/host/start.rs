@@ -10,6 +10,8 @@ use super::site::{Site, wait_for};
 use super::user::say;
 use super::{storage, web};
 
+const FORCE: &str = "`cargo xtask kit stop --force` cuts its power";
+
 impl Site {
     /// Boots the cluster, and waits until it serves.
     pub fn start(&mut self) -> Result<()> {
@@ -92,13 +94,20 @@ impl Site {
             .context("the cluster serves no page; see `cargo xtask kit console NODE`, and there `status`")
     }
 
-    /// Shuts the nodes down in order, and then the storage and the switch.
-    pub fn stop(&self) -> Result<()> {
-        self.power_off_paused()?;
+    /// Shuts the nodes down in order, and then the storage and the switch. Only `may_cut` cuts the power of a node.
+    pub fn stop(&self, may_cut: bool) -> Result<()> {
+        if let Some(name) = self.nodes_with(Power::Paused)?.first() {
+            ensure!(may_cut, "{name} is paused and cannot shut down; {FORCE}");
+            self.power_off_paused()?;
+        }
         // One by one, because a node leaves with the consent of the others. The first one usually has the services.
-        for name in self.nodes_with(Power::On)?.iter().rev() {
+        for name in self.names().iter().rev() {
+            if self.hypervisor.power(name)? == Power::Off {
+                continue;
+            }
             say(format_args!("Shutting down {name}."));
             if let Err(error) = self.shut_down(name) {
+                ensure!(may_cut, "{name} has not shut down: {error:#}\n{FORCE}");
                 say(format_args!("Cutting the power of {name}: {error:#}"));
                 self.hypervisor.power_off(name)?;
             }
@@ -112,5 +121,26 @@ impl Site {
     pub(super) fn stop_services_of_host(&self) -> Result<()> {
         self.hypervisor.power_off(storage::NAME)?;
         self.switch().daemon().kill()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::hypervisor::OneNode;
+    use super::super::site::tests::Found;
+    use super::*;
+
+    #[test]
+    fn only_a_forced_stop_cuts_the_power() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut site = Found::new(&dir.path().join("kit"));
+        for power in [Power::On, Power::Paused] {
+            site.hypervisor = Box::new(OneNode(power.into()));
+            let error = site.stop(false).unwrap_err().to_string();
+            assert!(error.starts_with("anna") && error.contains("--force"), "{error}");
+            assert_eq!(site.hypervisor.power("anna").unwrap(), power);
+            site.stop(true).unwrap();
+            assert_eq!(site.hypervisor.power("anna").unwrap(), Power::Off);
+        }
     }
 }

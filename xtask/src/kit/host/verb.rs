@@ -118,6 +118,9 @@ pub struct Stop {
     /// the kit's folder (default: target/kit)
     #[argh(option, default = "default_folder()")]
     folder: PathBuf,
+    /// cut the power of a node that does not shut down
+    #[argh(switch)]
+    force: bool,
 }
 
 /// Delete the VMs and their disks, with all data. The kit itself is kept.
@@ -151,7 +154,7 @@ impl Verb {
             }),
             Self::Update(Update { folder }) => alone(&folder, || Site::open(&folder)?.update()),
             Self::Check(Check { folder }) => alone(&folder, || Site::open(&folder)?.check()),
-            Self::Stop(Stop { folder }) => if_made(&folder, |site| site.stop()),
+            Self::Stop(Stop { folder, force }) => if_made(&folder, |site| site.stop(force)),
             Self::Remove(Remove { folder, yes }) => if_made(&folder, |site| site.remove(yes)),
         }
     }
