@@ -24,10 +24,11 @@ const FOR_IMAGES: &[Need] =
 const FOR_VMS: &[Need] = &[
     need("/usr/bin/qemu-system-x86_64", "qemu-system-x86"),
     need("/usr/lib/x86_64-linux-gnu/qemu/block-iscsi.so", "qemu-block-extra"),
-    need("/bin/busybox", "busybox-static"),
-    need("/usr/bin/sg_persist", "sg3-utils"),
     need("/sbin/mke2fs", "e2fsprogs"),
 ];
+
+/// Required by the guests of the lab, but not by those of a kit.
+const FOR_LAB: &[Need] = &[need("/bin/busybox", "busybox-static"), need("/usr/bin/sg_persist", "sg3-utils")];
 
 /// Required for the disk formats that qemu-img converts to.
 const FOR_DISKS: &[Need] = &[need("/usr/bin/qemu-img", "qemu-utils")];
@@ -88,7 +89,7 @@ const fn need(path: &'static str, package: &'static str) -> Need {
 
 /// Installs all that `cargo xtask test` needs, at once.
 pub fn ensure_for_tests() -> Result<()> {
-    let for_vms = [FOR_IMAGES, FOR_VMS, FOR_DISKS, FOR_KIT].concat();
+    let for_vms = [FOR_IMAGES, FOR_VMS, FOR_LAB, FOR_DISKS, FOR_KIT].concat();
     ensure(&[&for_vms, FOR_RESOURCES, FOR_PACKAGES, FOR_PAGE, FOR_PLAYBOOK, FOR_SETUP].concat())
 }
 
@@ -143,7 +144,7 @@ pub fn ensure_for_systems() -> Result<()> {
 /// Ensures that images can be built and that VMs can run.
 pub fn ensure_for_vms() -> Result<()> {
     ensure(FOR_IMAGES)?;
-    ensure(FOR_VMS)
+    ensure(&[FOR_VMS, FOR_LAB].concat())
 }
 
 /// Ensures that the VMs of a kit can run.

@@ -153,10 +153,7 @@ impl Extras {
 
     /// Adds what `shell` at the console needs: busybox, the tools for GFS2, and the command `quorate`.
     pub fn with_shell(mut self) -> Result<Self> {
-        let busybox = apt::unpack("busybox", &["busybox-static"])?;
-        let busybox =
-            ["usr/bin/busybox", "bin/busybox"].map(|path| busybox.join(path)).into_iter().find(|it| it.exists());
-        let busybox = busybox.context("the package busybox-static has no busybox")?;
+        let busybox = busybox()?;
         for applet in process::text(Command::new(&busybox).arg("--list"))?.lines() {
             if applet != "busybox" && !SHUTDOWN_TOOLS.contains(&applet) {
                 self.add(&format!("bin/{applet}"), 0o777, Contents::Link(BUSYBOX));
@@ -249,6 +246,13 @@ impl Extras {
         }
         Ok(())
     }
+}
+
+/// Debian's static busybox. The one that this machine has installed may need libraries.
+pub fn busybox() -> Result<PathBuf> {
+    let tree = apt::unpack("busybox", &["busybox-static"])?;
+    let found = ["usr/bin/busybox", "bin/busybox"].map(|path| tree.join(path)).into_iter().find(|it| it.exists());
+    found.context("the package busybox-static has no busybox")
 }
 
 fn gfs2_tools() -> Result<PathBuf> {

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::board::Board;
 use crate::image::cpio::Archive;
-use crate::image::extras::Extras;
+use crate::image::extras::{Extras, busybox};
 use crate::image::kernel::Kernel;
 use anyhow::Result;
 
@@ -78,9 +78,20 @@ pub fn initramfs_with(
     setup: &str,
     out: &Path,
 ) -> Result<()> {
+    bare_initramfs(&extras.clone().with_installed("/usr/bin/sg_persist")?, board, kernel, more, setup, out)
+}
+
+/// The same without sg_persist, so that it takes no program from this machine.
+pub fn bare_initramfs(
+    extras: &Extras,
+    board: &Board,
+    kernel: &Kernel,
+    more: &[&str],
+    setup: &str,
+    out: &Path,
+) -> Result<()> {
     let mut archive = Archive::new()?;
-    let extras =
-        extras.clone().with_program("bin/busybox", Path::new("/bin/busybox")).with_installed("/usr/bin/sg_persist")?;
+    let extras = extras.clone().with_program("bin/busybox", &busybox()?);
     extras.put(&mut archive)?;
     archive.file("init", 0o755, INIT.as_bytes())?;
     archive.file("setup", 0o644, setup.as_bytes())?;

@@ -64,7 +64,7 @@ impl Storage<'_> {
         fs::write(&export, export_script())?;
         let extras = Extras::default().with_file("export", 0o644, &export).with_file("chap", 0o600, &self.secret());
         let modules = [&["virtio_blk"], lio::MODULES].concat();
-        toolbox::initramfs_with(&extras, &board, &kernel, &modules, &setup_script(), &self.place.file(NAME, "cpio"))
+        toolbox::bare_initramfs(&extras, &board, &kernel, &modules, &setup_script(), &self.place.file(NAME, "cpio"))
     }
 
     pub fn machine(&self) -> Result<Machine> {
