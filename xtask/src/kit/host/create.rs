@@ -53,6 +53,7 @@ impl Site {
             site.record.claim(&site.place.files)?;
             site = Self::new(site.folder, site.manifest, site.record);
         }
+        site.renew_lost_sockets()?;
         site.record.wanted_port = choices.port.unwrap_or(site.record.wanted_port);
         site.save()?;
         site.make_disks()?;

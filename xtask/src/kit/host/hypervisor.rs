@@ -69,6 +69,8 @@ pub enum Power {
     Off,
     On,
     Paused,
+    /// Its process exists, but its monitor does not answer. It may run, be paused, or be about to end.
+    Silent,
 }
 
 /// Runs VMs, which it knows by their names.

@@ -4,7 +4,7 @@ use std::fs::Permissions;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use fs_err as fs;
 
 const PRIVATE: u32 = 0o700;
@@ -49,6 +49,15 @@ impl Place {
         }
         Ok(fs::remove_dir_all(&self.files)?)
     }
+}
+
+/// Refuses a directory of another user, who could not read what this one writes there.
+pub fn require_owner(directory: &Path, user: u32) -> Result<()> {
+    if directory.exists() {
+        let owner = fs::metadata(directory)?.uid();
+        ensure!(owner == user, "{directory:?} belongs to the user with id {owner}; run the command as that user");
+    }
+    Ok(())
 }
 
 /// Removes a file that may not exist.

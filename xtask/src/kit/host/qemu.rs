@@ -91,11 +91,13 @@ impl Hypervisor for Qemu {
 
     fn power(&self, name: &str) -> Result<Power> {
         let daemon = self.daemon(name);
+        if !daemon.is_running()? {
+            return Ok(Power::Off);
+        }
         match daemon.qmp("query-status", Value::Null) {
             Ok(status) if status["running"] == true => Ok(Power::On),
             Ok(_) => Ok(Power::Paused),
-            // A QEMU that is ending has closed its monitor before its pid file.
-            Err(_) if daemon.is_running()? => Ok(Power::On),
+            Err(_) if daemon.is_running()? => Ok(Power::Silent),
             Err(_) => Ok(Power::Off),
         }
     }

@@ -13,7 +13,7 @@ use super::libvirt::Libvirt;
 use super::place::{self, Place};
 use super::qemu::Qemu;
 use super::record::{Inode, Made, Record};
-use super::storage::{LUNS, Storage};
+use super::storage::{self, LUNS, Storage};
 use super::switch::{PORTS, Switch};
 use super::user::say;
 use crate::image::unpacked::Unpacked;
@@ -45,21 +45,38 @@ impl Site {
         let manifest = Manifest::read(folder)?;
         let folder = fs::canonicalize(folder)?;
         let files = folder.join(FOLDER);
+        place::require_owner(&files, rustix::process::geteuid().as_raw())?;
         let Some(mut record) = Record::read(&files)? else { return Ok(None) };
         if record.inode != Inode::of(&files)? {
             say("This folder is a copy. Its VMs are its own, and they are off.");
             record.claim(&files)?;
         }
-        if !(Place { files: files.clone(), sockets: record.sockets.clone() }).owns_sockets() {
-            record.sockets = Place::create(&files)?.sockets;
-            record.write(&files)?;
-        }
         Ok(Some(Self::new(folder, manifest, record)))
     }
 
-    /// Like [`Site::find`], for VMs that must exist.
+    /// Like [`Site::find`], for VMs that must exist and have their sockets.
     pub fn open(folder: &Path) -> Result<Self> {
-        Self::find(folder)?.context("the kit has no VMs yet; `cargo xtask kit start` makes them")
+        let mut site = Self::find(folder)?.context("the kit has no VMs yet; `cargo xtask kit start` makes them")?;
+        site.renew_lost_sockets()?;
+        Ok(site)
+    }
+
+    /// Replaces the directory of the sockets, unless a VM runs, which would still listen in the old one.
+    pub(super) fn renew_lost_sockets(&mut self) -> Result<()> {
+        if self.place.owns_sockets() {
+            return Ok(());
+        }
+        let is_off =
+            self.nodes_with(Power::Off)? == self.names() && self.hypervisor.power(storage::NAME)? == Power::Off;
+        ensure!(is_off, "{}; run `cargo xtask kit stop --force`, then `start`", self.sockets_are_lost());
+        self.switch().daemon().kill()?;
+        self.record.sockets = Place::create(&self.place.files)?.sockets;
+        *self = Self::new(self.folder.clone(), self.manifest.clone(), self.record.clone());
+        self.save()
+    }
+
+    fn sockets_are_lost(&self) -> String {
+        format!("the VMs have lost their sockets in {}", self.place.sockets.display())
     }
 
     pub(super) fn new(folder: PathBuf, manifest: Manifest, record: Record) -> Self {
@@ -117,6 +134,7 @@ impl Site {
     /// The console of a node, at its prompt.
     pub fn console(&self, name: &str) -> Result<Console> {
         self.node(name)?;
+        ensure!(self.place.owns_sockets(), self.sockets_are_lost());
         Console::open(&self.console_socket(name), name)
     }
 
@@ -216,14 +234,14 @@ impl Site {
         at_once(names, |name| self.hypervisor.power_off(name))
     }
 
-    /// A paused node may have been fenced, and a storage that restarts may forget that.
+    /// A paused node may have been fenced, and a storage that restarts may forget that. A silent one may be paused.
     pub(super) fn power_off_paused(&self) -> Result<()> {
-        self.power_off(&self.nodes_with(Power::Paused)?)
+        self.power_off(&[self.nodes_with(Power::Paused)?, self.nodes_with(Power::Silent)?].concat())
     }
 
     /// Shuts a node down in order, if it is on.
     pub fn shut_down(&self, name: &str) -> Result<()> {
-        if self.hypervisor.power(name)? != Power::On {
+        if matches!(self.hypervisor.power(name)?, Power::Off | Power::Paused) {
             return self.hypervisor.power_off(name);
         }
         let mut console = self.console(name)?;
@@ -275,6 +293,7 @@ pub fn wait_for(what: &str, within: Duration, mut holds: impl FnMut() -> Result<
 pub(super) mod tests {
     use std::ops::{Deref, DerefMut};
 
+    use super::super::hypervisor::OneNode;
     use super::*;
 
     /// A site that removes its sockets when it is dropped.
@@ -317,6 +336,27 @@ pub(super) mod tests {
         fn drop(&mut self) {
             let _ = fs::remove_dir_all(&self.place.sockets);
         }
+    }
+
+    #[test]
+    fn only_the_owner_may_use_the_vms() {
+        let (dir, user) = (tempfile::tempdir().unwrap(), rustix::process::geteuid().as_raw());
+        place::require_owner(dir.path(), user).unwrap();
+        assert!(place::require_owner(dir.path(), user + 1).unwrap_err().to_string().contains("as that user"));
+    }
+
+    #[test]
+    fn lost_sockets_are_replaced_only_when_no_vm_runs() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut site = Found::new(&dir.path().join("kit"));
+        let lost = site.place.sockets.clone();
+        fs::remove_dir(&lost).unwrap();
+        site.hypervisor = Box::new(OneNode(Power::Silent.into()));
+        assert!(site.renew_lost_sockets().unwrap_err().to_string().contains("--force"));
+        assert_eq!(Record::read(&site.place.files).unwrap().unwrap().sockets, lost);
+        site.power_off_paused().unwrap();
+        site.renew_lost_sockets().unwrap();
+        assert!(site.place.owns_sockets() && site.place.sockets != lost);
     }
 
     #[test]

@@ -71,7 +71,7 @@ impl Site {
 
     fn start_storage(&mut self) -> Result<()> {
         match self.hypervisor.power(storage::NAME)? {
-            Power::On => return self.storage().wait_ready(),
+            Power::On | Power::Silent => return self.storage().wait_ready(),
             Power::Paused => return self.hypervisor.resume(storage::NAME),
             Power::Off => {}
         }
