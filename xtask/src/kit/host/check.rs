@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use serde::Deserialize;
 
 use super::site::{Site, at_once};
 use super::update::data_device;
@@ -11,39 +10,46 @@ use super::user::say;
 use crate::process::quote;
 
 const TIMEOUT_S: u32 = 120;
-/// A log line may cut into an answer.
-const ATTEMPTS: usize = 3;
-
-#[derive(Deserialize)]
-struct Services {
-    services: Vec<Service>,
-}
-
-#[derive(Deserialize)]
-struct Service {
-    name: String,
-    enabled: bool,
-}
 
 impl Site {
     /// Checks the file system without changing it. Whatever happens, it tries to mount and serve again.
-    pub fn check(&self) -> Result<()> {
+    pub fn check(&mut self) -> Result<()> {
         self.require_all_on()?;
+        self.restore_after_check()?;
         let names = self.names();
         let first = names.first().context("the kit has no nodes")?;
-        let services = self.enabled_services(first)?;
+        let services: Vec<String> =
+            self.services(first)?.into_iter().filter(|it| it.enabled).map(|it| it.name).collect();
+        self.record.stopped_for_check = Some(services.clone());
+        self.save()?;
         let checked = self.check_unmounted(first, &services);
-        say("Mounting, and starting the services.");
-        let directory = quote(&self.manifest.directory);
-        let mount = format!("mountpoint -q {directory} || quorate fs mount --timeout {TIMEOUT_S} {directory}");
-        let restored = at_once(&names, |name| self.run(name, &mount).map(drop))
-            .and_then(|()| self.on_services(first, "start", &services));
+        let restored = self.restore_after_check();
         if let (Err(_), Err(error)) = (&checked, &restored) {
             say(format_args!("The cluster does not serve yet: {error:#}"));
         }
         checked.and(restored)?;
         say("The file system is clean.");
         Ok(())
+    }
+
+    /// Undoes what a check has done, if that is still to do. All nodes are on.
+    pub(super) fn restore_after_check(&mut self) -> Result<()> {
+        let Some(stopped) = &self.record.stopped_for_check else { return Ok(()) };
+        say("Mounting, and starting the services that `check` has stopped.");
+        let (names, directory) = (self.names(), quote(&self.manifest.directory));
+        let first = names.first().context("the kit has no nodes")?;
+        // An interrupted fsck still runs there. Reaching the prompt ends it, before any node mounts.
+        self.console(first)?;
+        let is_mounted = format!("mountpoint -q {directory}");
+        // A node that has just booted mounts by itself, and may be faster.
+        let mount = format!("{is_mounted} || quorate fs mount --timeout {TIMEOUT_S} {directory} || {is_mounted}");
+        at_once(&names, |name| self.run(name, &mount).map(drop))?;
+        // The configuration may have lost a service since.
+        let mut services: Vec<String> = self.services(first)?.into_iter().map(|it| it.name).collect();
+        services.retain(|name| stopped.contains(name));
+        self.on_services(first, "start", &services)?;
+        self.record.stopped_for_check = None;
+        self.save()
     }
 
     fn check_unmounted(&self, first: &str, services: &[String]) -> Result<()> {
@@ -64,16 +70,5 @@ impl Site {
             self.run(node, &format!("quorate service {verb} --yes {}", quote(service)))?;
         }
         Ok(())
-    }
-
-    /// The services that no admin has stopped.
-    fn enabled_services(&self, node: &str) -> Result<Vec<String>> {
-        for _ in 0..ATTEMPTS {
-            let printed = self.run(node, "quorate service list --json; true")?;
-            if let Some(Services { services }) = printed.lines().find_map(|line| serde_json::from_str(line).ok()) {
-                return Ok(services.into_iter().filter(|it| it.enabled).map(|it| it.name).collect());
-            }
-        }
-        bail!("{node} does not list its services; see `status` on its console")
     }
 }

@@ -13,6 +13,7 @@ pub mod qemu;
 mod record;
 pub mod script;
 pub mod serial;
+mod services;
 pub mod site;
 mod start;
 pub mod storage;

@@ -34,6 +34,8 @@ pub struct Record {
     pub version: u32,
     /// The size of the data disk to which the GFS2 was last grown.
     pub grown_bytes: u64,
+    /// The services to start again, from before `check` stops and unmounts anything until it has undone that.
+    pub stopped_for_check: Option<Vec<String>>,
     pub nodes: Vec<Made>,
 }
 

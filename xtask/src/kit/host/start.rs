@@ -17,6 +17,7 @@ impl Site {
     pub fn start(&mut self) -> Result<()> {
         let started = Instant::now();
         self.bring_up()?;
+        self.restore_after_check()?;
         self.wait_serving()?;
         self.grow_file_system()?;
         say(format_args!("{} is up after {} s.", self.record.name, started.elapsed().as_secs()));

@@ -34,6 +34,7 @@ impl Site {
         removed.retain(|name| self.manifest.nodes.iter().all(|node| node.name != *name));
         if is_running {
             self.bring_up()?;
+            self.restore_after_check()?;
             self.reconfigure(&removed)?;
         }
         removed.iter().try_for_each(|name| self.remove_node(name))?;
