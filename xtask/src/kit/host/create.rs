@@ -136,7 +136,7 @@ impl Site {
     /// A node with a newer configuration than the others would only wait, so adding one is left to `update`.
     fn make_nodes(&mut self) -> Result<()> {
         if self.record.nodes.is_empty() {
-            self.record.version = self.manifest.version;
+            self.record.set_configured(&self.manifest);
         }
         if self.record.version == self.manifest.version {
             for node in self.manifest.nodes.clone() {

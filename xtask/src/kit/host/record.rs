@@ -1,5 +1,6 @@
 //! host/host.json: what the host has made of a kit so far.
 
+use std::net::Ipv4Addr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -10,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::place::Place;
 use crate::config::random_hex;
+use crate::kit::manifest::Manifest;
 
 const FILE: &str = "host.json";
 
@@ -30,8 +32,11 @@ pub struct Record {
     /// The port that the owner wants for the page, and the one that it has.
     pub wanted_port: u16,
     pub web_port: Option<u16>,
-    /// The version of the configuration that the cluster has.
+    /// The wanted port and the floating IP for which `web_port` was set up.
+    pub forwarded: Option<(u16, Ipv4Addr)>,
+    /// The version of the configuration that the cluster has, and the floating IP of the page in it.
     pub version: u32,
+    pub web: Option<Ipv4Addr>,
     /// The size of the data disk to which the GFS2 was last grown.
     pub grown_bytes: u64,
     /// The services to start again, from before `check` stops and unmounts anything until it has undone that.
@@ -81,7 +86,7 @@ impl Record {
         self.sockets = Place::create(files)?.sockets;
         self.host_id = random_hex::<16>();
         self.inode = Inode::of(files)?;
-        self.web_port = None;
+        self.forget_forwarding();
         for entry in fs::read_dir(files)? {
             let path = entry?.path();
             // In a copy made of hard links, such a file has the lock of the original's process.
@@ -90,6 +95,15 @@ impl Record {
             }
         }
         self.write(files)
+    }
+
+    pub fn forget_forwarding(&mut self) {
+        (self.web_port, self.forwarded) = (None, None);
+    }
+
+    /// Notes that the cluster has the configuration of this kit.
+    pub fn set_configured(&mut self, manifest: &Manifest) {
+        (self.version, self.web) = (manifest.version, manifest.web);
     }
 
     pub fn write(&self, files: &Path) -> Result<()> {

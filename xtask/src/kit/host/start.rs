@@ -47,6 +47,8 @@ impl Site {
 
     fn start_switch(&mut self) -> Result<()> {
         if !self.switch().daemon().is_running()? {
+            self.record.forget_forwarding();
+            self.save()?;
             self.switch().start(self.manifest.gateway, self.manifest.prefix)?;
         }
         for name in self.nodes_with(Power::On)? {
@@ -55,18 +57,28 @@ impl Site {
         self.forward_page()
     }
 
-    fn forward_page(&mut self) -> Result<()> {
-        if let Some(old) = self.record.web_port.take() {
-            self.switch().end_forwarding(old)?;
+    /// Forwards a port to the floating IP that the cluster has. A forwarding that is still right stays.
+    pub(super) fn forward_page(&mut self) -> Result<()> {
+        let wanted = self.record.web.map(|web| (self.record.wanted_port, web));
+        if self.record.forwarded == wanted {
+            return Ok(());
         }
-        if let Some(web) = self.manifest.web {
-            let mut port = self.record.wanted_port;
-            if port == 0 || !self.switch().forward(port, web)? {
-                port = storage::free_tcp_port()?;
-                ensure!(self.switch().forward(port, web)?, "cannot forward port {port} to {web}");
+        let mut port = self.record.wanted_port;
+        if let Some(old) = self.record.web_port {
+            // The page keeps its URL if only the floating IP has changed.
+            if self.record.forwarded.is_some_and(|(wanted_then, _)| wanted_then == port) {
+                port = old;
             }
-            self.record.web_port = Some(port);
+            self.record.forget_forwarding();
+            self.switch().end_forwarding(old)?;
+            self.save()?;
         }
+        let Some(web) = self.record.web else { return Ok(()) };
+        if port == 0 || !self.switch().forward(port, web)? {
+            port = storage::free_tcp_port()?;
+            ensure!(self.switch().forward(port, web)?, "cannot forward port {port} to {web}");
+        }
+        (self.record.web_port, self.record.forwarded) = (Some(port), wanted);
         self.save()
     }
 
@@ -130,6 +142,22 @@ mod tests {
     use super::super::hypervisor::OneNode;
     use super::super::site::tests::Found;
     use super::*;
+
+    #[test]
+    fn a_forwarding_stays_until_the_cluster_has_the_new_address() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut site = Found::new(&dir.path().join("kit"));
+        let old = [10, 0, 0, 10].into();
+        (site.record.web, site.record.wanted_port) = (Some(old), 8080);
+        (site.record.web_port, site.record.forwarded) = (Some(40000), Some((8080, old)));
+        site.manifest.web = Some([10, 0, 0, 9].into());
+        // There is no switch, so any change fails.
+        site.forward_page().unwrap();
+        assert_eq!(site.record.web_port, Some(40000));
+        let manifest = site.manifest.clone();
+        site.record.set_configured(&manifest);
+        assert!(site.forward_page().unwrap_err().to_string().contains("kit_switch"));
+    }
 
     #[test]
     fn only_a_forced_stop_cuts_the_power() {

@@ -49,7 +49,7 @@ impl Site {
         for node in &outdated {
             self.renew(node, is_running)?;
         }
-        self.record.version = self.manifest.version;
+        self.record.set_configured(&self.manifest);
         self.save()?;
         if is_running {
             self.wait_serving()?;
@@ -86,8 +86,9 @@ impl Site {
             wait_for("the new configuration", 2 * ANSWER_WITHIN, is_applied)
                 .with_context(|| format!("{first} has answered:\n{answer}\n"))?;
         }
-        self.record.version = version;
-        self.save()
+        self.record.set_configured(&self.manifest);
+        self.save()?;
+        self.forward_page()
     }
 
     fn remove_node(&mut self, name: &str) -> Result<()> {
