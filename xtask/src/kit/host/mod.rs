@@ -9,6 +9,7 @@ mod faults;
 pub mod hypervisor;
 mod libvirt;
 pub mod place;
+mod proof;
 pub mod qemu;
 mod record;
 pub mod script;

@@ -18,6 +18,14 @@ pub struct Service {
     pub name: String,
     /// No admin has stopped it.
     pub enabled: bool,
+    pub owner: Option<String>,
+    pub obstacles: Vec<Obstacle>,
+}
+
+/// A reason why some nodes cannot run a service.
+#[derive(Deserialize)]
+pub struct Obstacle {
+    pub nodes: Vec<u8>,
 }
 
 impl Site {

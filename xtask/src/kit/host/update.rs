@@ -32,6 +32,7 @@ impl Site {
         let is_running = self.nodes_with(Power::Off)? != self.names();
         let mut removed = self.names();
         removed.retain(|name| self.manifest.nodes.iter().all(|node| node.name != *name));
+        let keeps_page = is_running && self.manifest.web.is_some() && self.serves_page();
         if is_running {
             self.bring_up()?;
             self.restore_after_check()?;
@@ -42,13 +43,7 @@ impl Site {
         if is_running {
             self.grow_file_system()?;
         }
-        let mut outdated = self.manifest.nodes.clone();
-        outdated.retain(|node| !self.is_current(node));
-        // New nodes come first, and can then stand in for the others.
-        outdated.sort_by_key(|node| self.node(&node.name).is_ok());
-        for node in &outdated {
-            self.renew(node, is_running)?;
-        }
+        self.renew_all(is_running, keeps_page)?;
         self.record.set_configured(&self.manifest);
         self.save()?;
         if is_running {
@@ -97,6 +92,25 @@ impl Site {
         self.record.nodes.retain(|node| node.name != name);
         self.save()?;
         place::remove_file(&self.place.file(name, "img"))
+    }
+
+    /// With `keeps_page`, a node with the new image has to serve the page before the next old one goes down.
+    fn renew_all(&mut self, is_running: bool, keeps_page: bool) -> Result<()> {
+        let mut outdated = self.manifest.nodes.clone();
+        outdated.retain(|node| !self.is_current(node));
+        let mut owed = (keeps_page && !outdated.is_empty()).then(|| self.plan_proof()).transpose()?;
+        // New nodes come first, and can then stand in for the others.
+        outdated.sort_by_key(|node| (self.node(&node.name).is_ok(), owed.as_ref().map(|proof| proof.rank(&node.name))));
+        for node in &outdated {
+            if let Some(proof) = &owed
+                && self.node(&node.name).is_ok()
+                && self.prove(proof)?
+            {
+                owed = None;
+            }
+            self.renew(node, is_running)?;
+        }
+        Ok(())
     }
 
     fn renew(&mut self, node: &manifest::Node, is_running: bool) -> Result<()> {
