@@ -21,6 +21,7 @@ pub const BOOTED: &str = "this is node ";
 /// The end of the first line of a console.
 const GREETING: &str = "`help` lists the commands.";
 const SHELL_PROMPT: &str = "# ";
+const PASSWORD: &str = "Password: ";
 const CONFIRM: &str = "Type yes to confirm: ";
 /// The console shows only the end of a long line.
 const ECHO_BYTES: usize = 12;
@@ -65,12 +66,13 @@ impl Console {
     /// Cancels whatever the console is doing, logs in, and leaves a shell.
     pub fn reach_prompt(&mut self) -> Result<()> {
         let (started, prompt) = (Instant::now(), self.prompt.clone());
+        let mut refused = Vec::new();
         while started.elapsed() < BOOT_WITHIN {
             // QEMU serves one client, and lets the next one wait. A node that boots prints something sooner.
             let is_taken = started.elapsed() > ANSWER_WITHIN && self.serial.tail().is_empty();
             ensure!(!is_taken, "the console of {} is silent; leave it if you are attached to it", self.name);
             self.serial.send("\x03\r")?;
-            match self.serial.read_to(&[&prompt, SHELL_PROMPT, "Password: "], GLANCE_WITHIN)? {
+            match self.serial.read_to(&[&prompt, SHELL_PROMPT, PASSWORD], GLANCE_WITHIN)? {
                 Some((0, _)) => {
                     self.serial.send("terminal length 0\r")?;
                     if self.serial.read_to(&[&format!("length 0\n{prompt}")], 5 * GLANCE_WITHIN)?.is_some() {
@@ -81,17 +83,20 @@ impl Console {
                     self.serial.send("exit\r")?;
                     self.serial.read_to(&[&prompt], 5 * GLANCE_WITHIN)?;
                 }
-                Some(_) => self.log_in()?,
+                Some(_) => self.log_in(&mut refused)?,
                 None => {}
             }
         }
         bail!("{} shows no prompt; its console ends with:\n{}", self.name, self.serial.tail())
     }
 
-    fn log_in(&mut self) -> Result<()> {
-        self.serial.send(&format!("{}\r", user::password()?))?;
-        let (answer, _) = self.expect(&["Wrong password", &self.prompt.clone()], ANSWER_WITHIN)?;
-        ensure!(answer != 0, "{} has refused the password", self.name);
+    /// Tries one password, and adds it to `refused` if it is wrong.
+    fn log_in(&mut self, refused: &mut Vec<String>) -> Result<()> {
+        let password = user::password(&self.name, refused)?;
+        self.serial.send(&format!("{password}\r"))?;
+        if self.expect(&["Wrong password", &self.prompt.clone()], ANSWER_WITHIN)?.0 == 0 {
+            refused.push(password);
+        }
         Ok(())
     }
 
@@ -146,7 +151,8 @@ impl Console {
         ensure!(answer == 0, "{} refuses:\n{}", self.name, self.serial.tail());
         self.serial.send(&format!("{base64}.\r"))?;
         self.confirm(&["Paste again"])?;
-        self.expect(&[&self.prompt.clone()], BOOT_WITHIN).map(drop)
+        // A new password may lock the console.
+        self.expect(&[&self.prompt.clone(), PASSWORD], BOOT_WITHIN).map(drop)
     }
 
     /// Runs a command in the root shell, passes each line of its output to `show`, and returns to the prompt.

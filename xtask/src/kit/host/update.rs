@@ -77,7 +77,10 @@ impl Site {
             let text = process::text(Command::new("base64").arg(self.folder.join(manifest::CONFIG)))?;
             console.apply(&text, &removed.iter().map(String::as_str).collect::<Vec<_>>())?;
             let answer = console.serial.tail();
-            let is_applied = || Ok(console.run(&has_version, ANSWER_WITHIN)?.status == 0);
+            let is_applied = || {
+                console.reach_prompt()?;
+                Ok(console.run(&has_version, ANSWER_WITHIN)?.status == 0)
+            };
             wait_for("the new configuration", 2 * ANSWER_WITHIN, is_applied)
                 .with_context(|| format!("{first} has answered:\n{answer}\n"))?;
         }

@@ -3,7 +3,7 @@
 use std::io::{ErrorKind, IsTerminal, Read, Write, stdin, stdout};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::sync::Mutex;
+use std::sync::{LazyLock, Mutex};
 
 use anyhow::{Context, Result, ensure};
 use quorate::drv::os::terminal::{self, Input, Terminal};
@@ -31,19 +31,32 @@ pub fn ask(question: &str) -> Result<String> {
     Ok(line.trim_end_matches(['\r', '\n']).into())
 }
 
-/// The password of the consoles, from QUORATE_PASSWORD or asked once.
-pub fn password() -> Result<String> {
-    static KNOWN: Mutex<Option<String>> = Mutex::new(None);
-    let mut known = KNOWN.lock().expect("the lock is not poisoned");
-    let password = match known.take().or_else(|| std::env::var("QUORATE_PASSWORD").ok()) {
-        Some(password) => password,
-        None => ask_hidden("Password of the consoles: ")?,
-    };
-    Ok(known.insert(password).clone())
+/// A password for the console of `name`, which has refused these. While an update changes it, the nodes have two.
+pub fn password(name: &str, refused: &[String]) -> Result<String> {
+    static KNOWN: LazyLock<Mutex<Vec<String>>> = LazyLock::new(|| {
+        let lines = std::env::var("QUORATE_PASSWORD").unwrap_or_default();
+        Mutex::new(lines.lines().filter(|line| !line.is_empty()).map(String::from).collect())
+    });
+    let problem = if refused.is_empty() { "asks for a password" } else { "has refused the password" };
+    next_password(&mut KNOWN.lock().expect("the lock is not poisoned"), refused, || {
+        ensure!(stdin().is_terminal(), "{name} {problem}; put the right one in QUORATE_PASSWORD");
+        let typed = ask_hidden(&format!("{name} {problem}. Password: "))?;
+        ensure!(!typed.is_empty(), "{name} {problem}");
+        Ok(typed)
+    })
+}
+
+/// Asks only if all known passwords were refused. The newest is tried first.
+fn next_password(known: &mut Vec<String>, refused: &[String], ask: impl FnOnce() -> Result<String>) -> Result<String> {
+    if let Some(untried) = known.iter().find(|password| !refused.contains(password)) {
+        return Ok(untried.clone());
+    }
+    let typed = ask()?;
+    known.insert(0, typed.clone());
+    Ok(typed)
 }
 
 fn ask_hidden(question: &str) -> Result<String> {
-    ensure!(stdin().is_terminal(), "the console asks for a password; put it in QUORATE_PASSWORD");
     let saved = tcgetattr(stdin())?;
     let mut hidden = saved.clone();
     hidden.local_modes.remove(LocalModes::ECHO);
@@ -80,4 +93,17 @@ pub fn attach(socket: &Path, name: &str) -> Result<()> {
 /// What to tell of a console without a VM.
 pub fn is_off(name: &str) -> String {
     format!("{name} is off; `cargo xtask kit start` boots it")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_asks_again_and_both_passwords_are_kept() {
+        let mut known = vec!["old".into()];
+        assert_eq!(next_password(&mut known, &["old".into()], || Ok("new".into())).unwrap(), "new");
+        assert_eq!(next_password(&mut known, &[], || unreachable!()).unwrap(), "new");
+        assert_eq!(next_password(&mut known, &["new".into()], || unreachable!()).unwrap(), "old");
+    }
 }
