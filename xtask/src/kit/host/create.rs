@@ -68,7 +68,7 @@ impl Site {
         if choices.libvirt && libvirt.is_none() {
             match libvirt::default_uri() {
                 Ok(uri) => libvirt = Some(uri),
-                Err(error) => obstacles.push(format!("libvirt does not answer; start its daemon:\n{error:#}")),
+                Err(error) => obstacles.push(libvirt::no_answer(None, &error)),
             }
         }
         let record = Record {

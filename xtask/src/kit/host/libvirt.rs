@@ -27,6 +27,15 @@ pub fn default_uri() -> Result<String> {
     Ok(process::text(Command::new("virsh").arg("uri"))?.trim().into())
 }
 
+/// What to tell if there is no daemon at this URI, or at the default one.
+pub fn no_answer(uri: Option<&str>, error: &anyhow::Error) -> String {
+    let way_out = match uri {
+        Some(uri) if uri.contains(":///session") => "start its daemon",
+        _ => "install libvirt-daemon-system and start its daemon",
+    };
+    format!("libvirt does not answer; {way_out}, or use --connect:\n{error:#}")
+}
+
 impl Libvirt {
     fn virsh(&self, arguments: &[&str]) -> Result<String> {
         let mut command = Command::new("virsh");
@@ -78,7 +87,7 @@ impl Hypervisor for Libvirt {
             return vec![format!("{uri} is not a QEMU on this machine; try --connect qemu:///session")];
         }
         if let Err(error) = self.virsh(&["version"]) {
-            return vec![format!("libvirt does not answer; start its daemon, or use --connect:\n{error:#}")];
+            return vec![no_answer(Some(uri), &error)];
         }
         let mut obstacles = Vec::new();
         for name in names {
@@ -110,7 +119,7 @@ impl Hypervisor for Libvirt {
 
     fn forget(&self, name: &str) -> Result<()> {
         if self.is_listed(name, &["--all"])? {
-            self.on_domain("undefine", name, &["--nvram"])?;
+            self.on_domain("undefine", name, &["--nvram", "--managed-save"])?;
         }
         if name == storage::NAME && self.virsh(&["secret-list"])?.contains(&self.secret_uuid()) {
             self.virsh(&["secret-undefine", &self.secret_uuid()])?;
