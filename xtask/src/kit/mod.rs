@@ -32,7 +32,7 @@ use crate::{paths, process};
 #[derive(FromArgs)]
 #[argh(subcommand, name = "kit")]
 pub struct Kit {
-    /// the kit's folder (default: target/kit)
+    /// the kit's folder (default: kit, in the source tree)
     #[argh(option)]
     folder: Option<PathBuf>,
     /// the cluster's name (default: my-cluster)
@@ -141,9 +141,9 @@ impl Kit {
     }
 }
 
-/// The kit's folder, unless `--folder` names another.
+/// The kit's folder, unless `--folder` names another. In target/, `cargo clean` would delete it under running VMs.
 pub fn default_folder() -> PathBuf {
-    paths::target().join("kit")
+    paths::workspace().join("kit")
 }
 
 #[cfg(test)]

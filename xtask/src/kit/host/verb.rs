@@ -31,7 +31,7 @@ pub enum Verb {
 #[derive(FromArgs)]
 #[argh(subcommand, name = "create")]
 pub struct Create {
-    /// the kit's folder (default: target/kit)
+    /// the kit's folder (default: kit, in the source tree)
     #[argh(option, default = "default_folder()")]
     folder: PathBuf,
     /// make the VMs domains of libvirt; the kit remembers it
@@ -49,7 +49,7 @@ pub struct Create {
 #[derive(FromArgs)]
 #[argh(subcommand, name = "start")]
 pub struct Start {
-    /// the kit's folder (default: target/kit)
+    /// the kit's folder (default: kit, in the source tree)
     #[argh(option, default = "default_folder()")]
     folder: PathBuf,
     /// make the VMs domains of libvirt; the kit remembers it
@@ -67,7 +67,7 @@ pub struct Start {
 #[derive(FromArgs)]
 #[argh(subcommand, name = "console")]
 pub struct Console {
-    /// the kit's folder (default: target/kit)
+    /// the kit's folder (default: kit, in the source tree)
     #[argh(option, default = "default_folder()")]
     folder: PathBuf,
     /// the node's name
@@ -82,7 +82,7 @@ pub struct Console {
 #[derive(FromArgs)]
 #[argh(subcommand, name = "test")]
 pub struct Test {
-    /// the kit's folder (default: target/kit)
+    /// the kit's folder (default: kit, in the source tree)
     #[argh(option, default = "default_folder()")]
     folder: PathBuf,
     /// run only these trials, with commas between them
@@ -97,7 +97,7 @@ pub struct Test {
 #[derive(FromArgs)]
 #[argh(subcommand, name = "update")]
 pub struct Update {
-    /// the kit's folder (default: target/kit)
+    /// the kit's folder (default: kit, in the source tree)
     #[argh(option, default = "default_folder()")]
     folder: PathBuf,
 }
@@ -106,7 +106,7 @@ pub struct Update {
 #[derive(FromArgs)]
 #[argh(subcommand, name = "check")]
 pub struct Check {
-    /// the kit's folder (default: target/kit)
+    /// the kit's folder (default: kit, in the source tree)
     #[argh(option, default = "default_folder()")]
     folder: PathBuf,
 }
@@ -115,7 +115,7 @@ pub struct Check {
 #[derive(FromArgs)]
 #[argh(subcommand, name = "stop")]
 pub struct Stop {
-    /// the kit's folder (default: target/kit)
+    /// the kit's folder (default: kit, in the source tree)
     #[argh(option, default = "default_folder()")]
     folder: PathBuf,
     /// cut the power of a node that does not shut down
@@ -127,7 +127,7 @@ pub struct Stop {
 #[derive(FromArgs)]
 #[argh(subcommand, name = "remove")]
 pub struct Remove {
-    /// the kit's folder (default: target/kit)
+    /// the kit's folder (default: kit, in the source tree)
     #[argh(option, default = "default_folder()")]
     folder: PathBuf,
     /// do not ask for the cluster's name
