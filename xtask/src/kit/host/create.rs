@@ -1,13 +1,12 @@
 //! `create` and `remove`.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, bail, ensure};
 use fs_err as fs;
 
 use super::daemon::QEMU;
-use super::place::Place;
 use super::record::Record;
 use super::site::{FOLDER, Site};
 use super::user::{self, say};
@@ -51,9 +50,10 @@ impl Site {
             bail!("the kit cannot run here, and nothing was changed:\n- {}", obstacles.join("\n- "));
         }
         if is_new {
-            site.record.sockets = Place::create(&site.place.files)?.sockets;
+            site.record.claim(&site.place.files)?;
             site = Self::new(site.folder, site.manifest, site.record);
         }
+        site.renew_lost_sockets()?;
         site.record.wanted_port = choices.port.unwrap_or(site.record.wanted_port);
         site.save()?;
         site.make_disks()?;
@@ -68,20 +68,17 @@ impl Site {
         if choices.libvirt && libvirt.is_none() {
             match libvirt::default_uri() {
                 Ok(uri) => libvirt = Some(uri),
-                Err(error) => obstacles.push(format!("libvirt does not answer; start its daemon:\n{error:#}")),
+                Err(error) => obstacles.push(libvirt::no_answer(None, &error)),
             }
         }
         let record = Record {
             id: manifest.id.clone(),
             name: manifest.name.clone(),
             libvirt,
-            sockets: PathBuf::new(),
             storage_port: storage::free_tcp_port()?,
             wanted_port: WEB_PORT,
-            web_port: None,
             version: manifest.version,
-            grown_bytes: 0,
-            nodes: Vec::new(),
+            ..Record::default()
         };
         Ok(Self::new(fs::canonicalize(folder)?, manifest, record))
     }
@@ -139,7 +136,7 @@ impl Site {
     /// A node with a newer configuration than the others would only wait, so adding one is left to `update`.
     fn make_nodes(&mut self) -> Result<()> {
         if self.record.nodes.is_empty() {
-            self.record.version = self.manifest.version;
+            self.record.set_configured(&self.manifest);
         }
         if self.record.version == self.manifest.version {
             for node in self.manifest.nodes.clone() {

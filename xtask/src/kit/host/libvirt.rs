@@ -16,7 +16,7 @@ use crate::process;
 pub struct Libvirt {
     pub place: Place,
     pub uri: String,
-    /// The id of the kit.
+    /// The id of host/.
     pub id: String,
     /// The cluster's name, with which the names of the domains begin.
     pub cluster: String,
@@ -25,6 +25,15 @@ pub struct Libvirt {
 /// The URI that virsh uses by itself.
 pub fn default_uri() -> Result<String> {
     Ok(process::text(Command::new("virsh").arg("uri"))?.trim().into())
+}
+
+/// What to tell if there is no daemon at this URI, or at the default one.
+pub fn no_answer(uri: Option<&str>, error: &anyhow::Error) -> String {
+    let way_out = match uri {
+        Some(uri) if uri.contains(":///session") => "start its daemon",
+        _ => "install libvirt-daemon-system and start its daemon",
+    };
+    format!("libvirt does not answer; {way_out}, or use --connect:\n{error:#}")
 }
 
 impl Libvirt {
@@ -78,13 +87,13 @@ impl Hypervisor for Libvirt {
             return vec![format!("{uri} is not a QEMU on this machine; try --connect qemu:///session")];
         }
         if let Err(error) = self.virsh(&["version"]) {
-            return vec![format!("libvirt does not answer; start its daemon, or use --connect:\n{error:#}")];
+            return vec![no_answer(Some(uri), &error)];
         }
         let mut obstacles = Vec::new();
         for name in names {
             let domain = self.domain_name(name);
             if self.virsh(&["domuuid", &domain]).is_ok_and(|uuid| uuid != self.uuid(name).to_string()) {
-                obstacles.push(format!("the domain {domain} is not of this kit; rename it or the cluster"));
+                obstacles.push(format!("the domain {domain} was not made from this folder; rename or remove it"));
             }
         }
         obstacles
@@ -110,7 +119,7 @@ impl Hypervisor for Libvirt {
 
     fn forget(&self, name: &str) -> Result<()> {
         if self.is_listed(name, &["--all"])? {
-            self.on_domain("undefine", name, &["--nvram"])?;
+            self.on_domain("undefine", name, &["--nvram", "--managed-save"])?;
         }
         if name == storage::NAME && self.virsh(&["secret-list"])?.contains(&self.secret_uuid()) {
             self.virsh(&["secret-undefine", &self.secret_uuid()])?;

@@ -10,11 +10,14 @@ use super::site::{Site, wait_for};
 use super::user::say;
 use super::{storage, web};
 
+const FORCE: &str = "`cargo xtask kit stop --force` cuts its power";
+
 impl Site {
     /// Boots the cluster, and waits until it serves.
     pub fn start(&mut self) -> Result<()> {
         let started = Instant::now();
         self.bring_up()?;
+        self.restore_after_check()?;
         self.wait_serving()?;
         self.grow_file_system()?;
         say(format_args!("{} is up after {} s.", self.record.name, started.elapsed().as_secs()));
@@ -44,6 +47,8 @@ impl Site {
 
     fn start_switch(&mut self) -> Result<()> {
         if !self.switch().daemon().is_running()? {
+            self.record.forget_forwarding();
+            self.save()?;
             self.switch().start(self.manifest.gateway, self.manifest.prefix)?;
         }
         for name in self.nodes_with(Power::On)? {
@@ -52,24 +57,34 @@ impl Site {
         self.forward_page()
     }
 
-    fn forward_page(&mut self) -> Result<()> {
-        if let Some(old) = self.record.web_port.take() {
-            self.switch().end_forwarding(old)?;
+    /// Forwards a port to the floating IP that the cluster has. A forwarding that is still right stays.
+    pub(super) fn forward_page(&mut self) -> Result<()> {
+        let wanted = self.record.web.map(|web| (self.record.wanted_port, web));
+        if self.record.forwarded == wanted {
+            return Ok(());
         }
-        if let Some(web) = self.manifest.web {
-            let mut port = self.record.wanted_port;
-            if port == 0 || !self.switch().forward(port, web)? {
-                port = storage::free_tcp_port()?;
-                ensure!(self.switch().forward(port, web)?, "cannot forward port {port} to {web}");
+        let mut port = self.record.wanted_port;
+        if let Some(old) = self.record.web_port {
+            // The page keeps its URL if only the floating IP has changed.
+            if self.record.forwarded.is_some_and(|(wanted_then, _)| wanted_then == port) {
+                port = old;
             }
-            self.record.web_port = Some(port);
+            self.record.forget_forwarding();
+            self.switch().end_forwarding(old)?;
+            self.save()?;
         }
+        let Some(web) = self.record.web else { return Ok(()) };
+        if port == 0 || !self.switch().forward(port, web)? {
+            port = storage::free_tcp_port()?;
+            ensure!(self.switch().forward(port, web)?, "cannot forward port {port} to {web}");
+        }
+        (self.record.web_port, self.record.forwarded) = (Some(port), wanted);
         self.save()
     }
 
     fn start_storage(&mut self) -> Result<()> {
         match self.hypervisor.power(storage::NAME)? {
-            Power::On => return self.storage().wait_ready(),
+            Power::On | Power::Silent => return self.storage().wait_ready(),
             Power::Paused => return self.hypervisor.resume(storage::NAME),
             Power::Off => {}
         }
@@ -92,13 +107,20 @@ impl Site {
             .context("the cluster serves no page; see `cargo xtask kit console NODE`, and there `status`")
     }
 
-    /// Shuts the nodes down in order, and then the storage and the switch.
-    pub fn stop(&self) -> Result<()> {
-        self.power_off_paused()?;
+    /// Shuts the nodes down in order, and then the storage and the switch. Only `may_cut` cuts the power of a node.
+    pub fn stop(&self, may_cut: bool) -> Result<()> {
+        if let Some(name) = self.nodes_with(Power::Paused)?.first() {
+            ensure!(may_cut, "{name} is paused and cannot shut down; {FORCE}");
+            self.power_off_paused()?;
+        }
         // One by one, because a node leaves with the consent of the others. The first one usually has the services.
-        for name in self.nodes_with(Power::On)?.iter().rev() {
+        for name in self.names().iter().rev() {
+            if self.hypervisor.power(name)? == Power::Off {
+                continue;
+            }
             say(format_args!("Shutting down {name}."));
             if let Err(error) = self.shut_down(name) {
+                ensure!(may_cut, "{name} has not shut down: {error:#}\n{FORCE}");
                 say(format_args!("Cutting the power of {name}: {error:#}"));
                 self.hypervisor.power_off(name)?;
             }
@@ -112,5 +134,42 @@ impl Site {
     pub(super) fn stop_services_of_host(&self) -> Result<()> {
         self.hypervisor.power_off(storage::NAME)?;
         self.switch().daemon().kill()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::hypervisor::OneNode;
+    use super::super::site::tests::Found;
+    use super::*;
+
+    #[test]
+    fn a_forwarding_stays_until_the_cluster_has_the_new_address() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut site = Found::new(&dir.path().join("kit"));
+        let old = [10, 0, 0, 10].into();
+        (site.record.web, site.record.wanted_port) = (Some(old), 8080);
+        (site.record.web_port, site.record.forwarded) = (Some(40000), Some((8080, old)));
+        site.manifest.web = Some([10, 0, 0, 9].into());
+        // There is no switch, so any change fails.
+        site.forward_page().unwrap();
+        assert_eq!(site.record.web_port, Some(40000));
+        let manifest = site.manifest.clone();
+        site.record.set_configured(&manifest);
+        assert!(site.forward_page().unwrap_err().to_string().contains("kit_switch"));
+    }
+
+    #[test]
+    fn only_a_forced_stop_cuts_the_power() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut site = Found::new(&dir.path().join("kit"));
+        for power in [Power::On, Power::Paused] {
+            site.hypervisor = Box::new(OneNode(power.into()));
+            let error = site.stop(false).unwrap_err().to_string();
+            assert!(error.starts_with("anna") && error.contains("--force"), "{error}");
+            assert_eq!(site.hypervisor.power("anna").unwrap(), power);
+            site.stop(true).unwrap();
+            assert_eq!(site.hypervisor.power("anna").unwrap(), Power::Off);
+        }
     }
 }

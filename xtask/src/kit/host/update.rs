@@ -32,8 +32,10 @@ impl Site {
         let is_running = self.nodes_with(Power::Off)? != self.names();
         let mut removed = self.names();
         removed.retain(|name| self.manifest.nodes.iter().all(|node| node.name != *name));
+        let keeps_page = is_running && self.manifest.web.is_some() && self.serves_page();
         if is_running {
             self.bring_up()?;
+            self.restore_after_check()?;
             self.reconfigure(&removed)?;
         }
         removed.iter().try_for_each(|name| self.remove_node(name))?;
@@ -41,14 +43,8 @@ impl Site {
         if is_running {
             self.grow_file_system()?;
         }
-        let mut outdated = self.manifest.nodes.clone();
-        outdated.retain(|node| !self.is_current(node));
-        // New nodes come first, and can then stand in for the others.
-        outdated.sort_by_key(|node| self.node(&node.name).is_ok());
-        for node in &outdated {
-            self.renew(node, is_running)?;
-        }
-        self.record.version = self.manifest.version;
+        self.renew_all(is_running, keeps_page)?;
+        self.record.set_configured(&self.manifest);
         self.save()?;
         if is_running {
             self.wait_serving()?;
@@ -81,12 +77,16 @@ impl Site {
             let text = process::text(Command::new("base64").arg(self.folder.join(manifest::CONFIG)))?;
             console.apply(&text, &removed.iter().map(String::as_str).collect::<Vec<_>>())?;
             let answer = console.serial.tail();
-            let is_applied = || Ok(console.run(&has_version, ANSWER_WITHIN)?.status == 0);
+            let is_applied = || {
+                console.reach_prompt()?;
+                Ok(console.run(&has_version, ANSWER_WITHIN)?.status == 0)
+            };
             wait_for("the new configuration", 2 * ANSWER_WITHIN, is_applied)
                 .with_context(|| format!("{first} has answered:\n{answer}\n"))?;
         }
-        self.record.version = version;
-        self.save()
+        self.record.set_configured(&self.manifest);
+        self.save()?;
+        self.forward_page()
     }
 
     fn remove_node(&mut self, name: &str) -> Result<()> {
@@ -95,6 +95,25 @@ impl Site {
         self.record.nodes.retain(|node| node.name != name);
         self.save()?;
         place::remove_file(&self.place.file(name, "img"))
+    }
+
+    /// With `keeps_page`, a node with the new image has to serve the page before the next old one goes down.
+    fn renew_all(&mut self, is_running: bool, keeps_page: bool) -> Result<()> {
+        let mut outdated = self.manifest.nodes.clone();
+        outdated.retain(|node| !self.is_current(node));
+        let mut owed = (keeps_page && !outdated.is_empty()).then(|| self.plan_proof()).transpose()?;
+        // New nodes come first, and can then stand in for the others.
+        outdated.sort_by_key(|node| (self.node(&node.name).is_ok(), owed.as_ref().map(|proof| proof.rank(&node.name))));
+        for node in &outdated {
+            if let Some(proof) = &owed
+                && self.node(&node.name).is_ok()
+                && self.prove(proof)?
+            {
+                owed = None;
+            }
+            self.renew(node, is_running)?;
+        }
+        Ok(())
     }
 
     fn renew(&mut self, node: &manifest::Node, is_running: bool) -> Result<()> {
