@@ -66,7 +66,9 @@ fn expect(story: &mut Story, site: &Site, faults: &dyn Faults, only: &str, texts
         let Ok(report) = fs::read_to_string(site.folder.join(REPORT)) else { return tested };
         story.saw(&report);
         let words = report.split_whitespace().collect::<Vec<_>>().join(" ");
-        texts.iter().try_for_each(|text| Ok(ensure!(words.contains(text), "the report lacks `{text}`")))?;
+        for text in texts {
+            ensure!(words.contains(text), "the report lacks `{text}`");
+        }
         ensure!(tested.is_err() == words.contains("FAIL "), "the exit status belies the report: {tested:?}");
         Ok(())
     })
