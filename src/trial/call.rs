@@ -54,7 +54,9 @@ pub enum Task {
     Check(Vec<Ledger, LEDGERS_MAX>),
     /// Freeze the agent until the node is fenced, and then write to a block of the test.
     FencedWrite,
-    /// Stop writing, and remove the files of the test.
+    /// Write no more records.
+    Stop,
+    /// Remove the files of the test.
     Remove,
 }
 
@@ -95,8 +97,8 @@ pub enum Outcome {
     Refused,
     /// The disk has taken the fenced write.
     Accepted,
-    /// The files are gone.
-    Removed,
+    /// The witness has stopped, or the files are gone.
+    Done,
     /// The file system is not mounted on that node.
     Absent,
     /// The task could not be done.

@@ -278,24 +278,22 @@ impl Examiner<'_> {
         self.leave_out_the_rest("the test was stopped");
     }
 
-    /// Lets the nodes remove the files one after the other, so that none writes after the last. Returns a sentence if
-    /// files may be left.
+    /// Stops all writers, and then lets them remove the files. Returns a sentence if files may be left.
     fn clean_up(&mut self) -> String {
         state::forget();
         self.dialogue.wind_up();
         let present =
             self.roll.heard().those(|_, entry| entry.report.is_some() && entry.reports.last.elapsed() < SHORT_WAIT);
-        let mut nodes: Vec<_> = present.intersection(self.sight.members).iter().collect();
-        // The standbys of a service cannot reach the files.
-        nodes.sort_by_key(|node| self.roll.heard().nodes[node].wrote);
+        let nodes = present.intersection(self.sight.members);
         let mut is_clean = self.roll.heard().ledgers.is_empty();
-        for node in nodes {
-            match self.task("the removal of the files", node, Task::Remove, SHORT_WAIT) {
-                Ok(Some(outcome)) => is_clean = outcome == Outcome::Removed,
-                Ok(None) | Err(Stopped) => {
-                    is_clean = false;
-                    break;
-                }
+        'tasks: for task in [Task::Stop, Task::Remove] {
+            for node in nodes.iter() {
+                // A blocked file system would keep each node waiting.
+                let Ok(Some(outcome)) = self.task("the removal of the files", node, task.clone(), SHORT_WAIT) else {
+                    break 'tasks;
+                };
+                // The standbys of a service cannot reach the files.
+                is_clean |= task == Task::Remove && outcome == Outcome::Done;
             }
         }
         if is_clean {

@@ -62,7 +62,13 @@ pub fn count_lost(top: &Directory, run: u32, ledgers: &[Ledger]) -> io::Result<u
 
 /// Removes the files of this test and of abandoned ones. Without its ledgers, a test that was interrupted on another
 /// node would go on to blame the disk.
+///
+/// Every node has to call this, also after another one has removed the directory. Only the lookup drops it from the
+/// node's cache, and until then the GFS2 of Linux 6.1 keeps the other nodes from unmounting.
 pub fn remove(top: &Directory, run: u32) -> io::Result<()> {
+    if !top.path(DIRECTORY).try_exists()? {
+        return Ok(());
+    }
     let directory = top.of_test()?;
     for entry in fs::read_dir(directory.path(""))? {
         let entry = entry?;

@@ -33,7 +33,7 @@ struct Desk {
     /// The last call that was meant for this witness.
     call: Option<Call>,
     is_in_task: bool,
-    /// The worker has done `Task::Remove`.
+    /// The worker has had `Task::Stop`.
     has_ended: bool,
 }
 
@@ -126,12 +126,8 @@ impl Witness {
                     let tell = |outcome| self.desk().report.done = Some((number, outcome));
                     self.carry_out(run, &task, tell).unwrap_or_else(|why| tell(failed(why)));
                     self.desk().is_in_task = false;
-                    if task == Task::Remove {
-                        self.desk().has_ended = true;
-                        return;
-                    }
                 }
-                Some(call) if written.elapsed().as_millis() >= call.interval_ms.into() => {
+                Some(call) if !self.desk().has_ended && written.elapsed().as_millis() >= call.interval_ms.into() => {
                     self.write(call.run);
                     written = Instant::now();
                 }
@@ -150,6 +146,10 @@ impl Witness {
 
     fn carry_out(&self, run: u32, task: &Task, tell: impl Fn(Outcome)) -> Result<(), Box<dyn std::error::Error>> {
         match (task, self.site.place.open()?) {
+            (Task::Stop, _) => {
+                self.desk().has_ended = true;
+                tell(Outcome::Done);
+            }
             (Task::Check(ledgers), Some(top)) => tell(Outcome::Lost(ledger::count_lost(&top, run, ledgers)?)),
             (Task::FencedWrite, Some(top)) => fenced_write::attempt(&self.site, &top, |outcome| {
                 tell(outcome);
@@ -157,7 +157,7 @@ impl Witness {
             })?,
             (Task::Remove, Some(top)) => {
                 ledger::remove(&top, run)?;
-                tell(Outcome::Removed);
+                tell(Outcome::Done);
             }
             (_, None) => tell(Outcome::Absent),
         }

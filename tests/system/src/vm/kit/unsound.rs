@@ -99,5 +99,7 @@ pub fn causes_nothing(_: &Run, story: &mut Story) -> Result<()> {
     let only = "migration,backup,path,pause,network,storage-cut,shutdown,last-node,storage-restart,power-loss";
     let site = kit.site()?;
     expect(story, &site, &Idler, only, &["0 passed, 0 failed, 10 not run"])?;
+    // A node that has the removed directory in its cache would keep the others from unmounting.
+    kit.command(&["check"], &[])?;
     site.run("node1", "[ ! -e /storage/.quorate-test ]").map(drop)
 }
