@@ -10,6 +10,7 @@ use anyhow::{Context, Result, ensure};
 use fs_err as fs;
 use serde::Deserialize;
 use serde_json::Value;
+use xtask::image::unpacked::Unpacked;
 use xtask::kit::host::console::{BOOT_WITHIN, Console};
 use xtask::kit::host::hypervisor::{Hypervisor, Machine, Node, Power, Role};
 use xtask::kit::host::place::Place;
@@ -182,7 +183,13 @@ impl Machines {
         let (image, console) = (self.place().file(&name, "img"), self.place().socket(&name, "tty"));
         convert(vhdx, &image)?;
         let (wire, login) = (self.switch().socket(port), Some(self.storage().login(port)));
-        let role = Role::Node(Node { image, unpacked: None, mac: node.mac, wire, login });
+        // Under emulation OVMF is slow, and now and then hangs in its timer's interrupt after a reset.
+        let unpacked = Unpacked(self.place().file(&name, "unpacked"));
+        if unpacked.0.exists() {
+            fs::remove_dir_all(&unpacked.0)?;
+        }
+        unpacked.make(&image)?;
+        let role = Role::Node(Node { image, unpacked: Some(unpacked), mac: node.mac, wire, login });
         self.qemu.power_on(&Machine { name, memory_mib, console: console.clone(), role })?;
         self.switch().set_link(port, true)?;
         Ok(console.to_string_lossy().into())
