@@ -1226,6 +1226,25 @@ function Send-Configuration([string]$Name, [string[]]$Gone) {
     }
 }
 
+# Lets a node with the new image serve the page. False if the cluster does not let it try.
+function Confirm-Image([string]$Name) {
+    Write-Wrapped "Moving the page to $Name, to try the new image"
+    $clock = [Diagnostics.Stopwatch]::StartNew()
+    do {
+        # A node that has just mounted refuses the move for a moment.
+        Invoke-Shell $Name "quorate service move --yes web $(Format-ShellWord $Name)" | Out-Null
+        $web = @((Get-Json $Name 'service list').services | Where-Object { $_.name -eq 'web' })
+        if (-not $web) { return $true }
+        $isOwner = $web[0].owner -eq $Name
+        if ($isOwner -and (Test-Page "http://$($Kit.web)/")) { return $true }
+        $hasFailed = @($web[0].obstacles | Where-Object { $_.kind -eq 'failed' }).Count -gt 0
+    } while (-not $hasFailed -and $clock.Elapsed.TotalSeconds -lt 20)
+    if (-not $isOwner -and -not $hasFailed) { return $false }
+    if ($isOwner) { Invoke-Shell $Name 'quorate service move --yes web' | Out-Null }
+    throw "$Name has the new image, but does not serve the page. The other nodes keep their image. See: " +
+        ".\Kit.ps1 console $Name 'quorate events'"
+}
+
 function Invoke-Update {
     Assert-HostReady
     Initialize-Host
@@ -1250,11 +1269,21 @@ function Invoke-Update {
     $Kit.nodes | ForEach-Object { Initialize-Node $_ }
     Start-Nodes @(Get-KeptNodes)
     Wait-Mounted @(Get-KeptNodes | Where-Object { $outdated -notcontains $_ })
+    $isProofDue = $Kit.web -and (Test-Page "http://$($Kit.web)/")
+    if ($isProofDue) {
+        $owners = @((Get-Json $kept[0] 'service list').services | ForEach-Object { $_.owner })
+        # The node that serves keeps its image until another one has proven the new one.
+        $idle = @($outdated | Where-Object { $owners -notcontains $_ })
+        $outdated = $idle + @($outdated | Where-Object { $idle -notcontains $_ })
+        $current = @(Get-KeptNodes | Where-Object { $outdated -notcontains $_ })
+        if ($outdated -and $current) { $isProofDue = -not (Confirm-Image $current[0]) }
+    }
     foreach ($name in $outdated) {
         Stop-Nodes $name
         Update-Node $name
         Start-Node $name
         Wait-Mounted $name
+        if ($isProofDue) { $isProofDue = -not (Confirm-Image $name) }
     }
     Wait-Page
 }

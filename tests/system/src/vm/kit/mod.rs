@@ -24,6 +24,7 @@ pub const TRIALS: &[(&str, Trial)] = &[
     ("loses-writes", unsound::loses_writes),
     ("causes-nothing", unsound::causes_nothing),
     ("hyperv", |_, story| hyperv::life(story)),
+    ("hyperv-broken-image", |_, story| hyperv::broken_image(story)),
     ("hyperv-short", |_, story| hyperv::short(story)),
 ];
 

@@ -80,6 +80,31 @@ pub fn life(story: &mut Story) -> Result<()> {
     remove(story, hosts)
 }
 
+/// An image whose web server cannot start must not reach all nodes.
+pub fn broken_image(story: &mut Story) -> Result<()> {
+    let hosts = &mut Hosts::new()?;
+    hosts.make_kit(&["--nodes", "2", "--size", "1G"])?;
+    hosts.run("start")?;
+    let script = hosts.kit.join("files/etc/quorate/programs/web");
+    let good = fs::read_to_string(&script)?;
+    story.step("`update` stops at the first node, and the page returns", |_| {
+        fs::write(&script, good.replace("is_running && exit 0", "exit 1"))?;
+        hosts.make_kit(&[])?;
+        hosts.refused("update", &["does not serve the page"])?;
+        hosts.run("start").map(drop)
+    })?;
+    story.step("the corrected image reaches all nodes", |_| {
+        fs::write(&script, format!("{good}# corrected\n"))?;
+        hosts.make_kit(&[])?;
+        hosts.run("update")?;
+        for id in 1..=2 {
+            hosts.run(&format!("console node{id} 'grep -q corrected /etc/quorate/programs/web'"))?;
+        }
+        Ok(())
+    })?;
+    remove(story, hosts)
+}
+
 fn refuse_bad_hosts(hosts: &mut Hosts) -> Result<()> {
     let healthy = hosts.facts.clone();
     hosts.facts.has_module = false;
