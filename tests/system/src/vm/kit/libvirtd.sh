@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # Runs a system daemon of libvirt with its sockets in the directory $1. The caller has made namespaces for mounts,
 # network and processes, so the machine's own libvirt is neither seen nor changed.
 set -eu
