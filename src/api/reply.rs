@@ -99,7 +99,7 @@ pub struct Rhcs {
     pub code: u8,
 }
 
-/// What `quorate cluster test` needs of the agent.
+/// The facts that `quorate cluster test` asks the agent for.
 #[derive(Clone, Copy, Deserialize)]
 pub struct TestFacts {
     /// The key of its datagrams.

@@ -69,7 +69,7 @@ impl Trial {
         }
     }
 
-    /// What it interrupts.
+    /// The interruption that it causes.
     pub const fn downtime(self) -> &'static str {
         match self {
             Trial::Migration => "one node is live-migrated",

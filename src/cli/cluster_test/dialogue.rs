@@ -132,7 +132,7 @@ impl Dialogue {
 
     /// Asks for something. `more` has further fields for a script.
     pub fn ask(&mut self, action: &str, text: &str, more: Value) {
-        // What was typed before is no answer to this.
+        // Earlier input does not answer this question.
         while self.read(Duration::ZERO) {}
         self.typed.clear();
         self.number += 1;

@@ -69,7 +69,7 @@ impl<'a> Examiner<'a> {
         self.site.cluster.nodes.iter().map(|node| node.id).collect()
     }
 
-    /// What has been observed in the current trial.
+    /// The observations of the current trial.
     pub fn seen(&mut self) -> &mut Observed {
         self.state.current.as_mut().map_or(&mut self.unused, |current| &mut current.entry.seen)
     }

@@ -17,7 +17,7 @@ const CALL_EVERY: Duration = Duration::from_millis(500);
 /// The time between two records of any nodes. It bounds the precision of the waits, and the load.
 const RECORD_EVERY_MS: u32 = 150;
 
-/// What is known of one node's witness.
+/// The state of one node's witness.
 pub struct Entry {
     address: SocketAddr,
     pub report: Option<Report>,
@@ -34,7 +34,7 @@ pub struct Entry {
     pub outcome: Option<Outcome>,
 }
 
-/// What the witnesses have reported.
+/// The reports of all witnesses.
 pub struct Heard {
     pub nodes: BTreeMap<NodeId, Entry>,
     /// The confirmed records of each ledger.

@@ -1,4 +1,4 @@
-//! What the examiner and a witness both learn from their agent: the key of the test, and where the ledgers go.
+//! The key of the test and the place of the ledgers, which the examiner and each witness learn from their agent.
 
 use std::fs::File;
 use std::io;

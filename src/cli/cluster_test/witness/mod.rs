@@ -27,7 +27,7 @@ pub const LEASE: Duration = Duration::from_secs(15);
 /// The time for a few reports, before the machine resets.
 const LAST_REPORTS: Duration = Duration::from_millis(500);
 
-/// What the two threads share.
+/// The state that both threads share.
 struct Desk {
     report: Report,
     /// The last call that was meant for this witness.
