@@ -20,6 +20,8 @@ const CALM: Duration = Duration::from_secs(3);
 const CALM_MAX: Duration = Duration::from_secs(20);
 /// The time in which a fault that is said to be done has to show.
 const TRACE_WITHIN: Duration = Duration::from_secs(10);
+/// Longer than the interval of a standby's probes.
+const HEIR_WITHIN: Duration = Duration::from_secs(45);
 
 const CHECKS_MAX: u32 = 3;
 
@@ -46,10 +48,17 @@ pub fn safe_end(trial: Trial) -> Vec<Action> {
     }
 }
 
+/// True if the disk has refused a fenced write in an earlier trial, and has not forgotten its keys in this one.
+fn is_fence_proven(earlier: &[Entry], now: &Observed) -> bool {
+    let has_refused = earlier.iter().any(|entry| entry.seen.fenced_write == Some(Outcome::Refused));
+    has_refused && !now.forgot_keys && !now.key_returned
+}
+
 impl Examiner<'_> {
     /// Runs a trial on a cluster in full strength, and leaves its entry in `state.current`.
     pub fn run(&mut self, trial: Trial) -> Step {
         let victims = self.choose_victims(trial)?;
+        self.await_heir(trial, victims)?;
         let services = self.begin(trial, victims);
         if victims.is_empty() {
             self.skip("the cluster can spare no node that writes");
@@ -131,11 +140,23 @@ impl Examiner<'_> {
         Ok(owner_of(service).into_iter().filter(|owner| others.contains(*owner)).collect())
     }
 
+    /// After a move or a node's return, the service with the ledgers needs a moment until it could fail over.
+    fn await_heir(&mut self, trial: Trial, victims: NodeSet) -> Step {
+        let Some(service) = self.site.place.service.as_ref().filter(|_| !victims.is_empty()) else { return Ok(()) };
+        self.until("a standby for the service", HEIR_WITHIN, |it| it.outlasting(trial, victims).contains(service))?;
+        Ok(())
+    }
+
+    /// The services that have to outlast the trial.
+    fn outlasting(&self, trial: Trial, victims: NodeSet) -> Vec<String> {
+        let lost = if trial.is_gentle() || trial == Trial::PowerLoss { NodeSet::EMPTY } else { victims };
+        Clients::expected(&self.site.cluster, &AGENT.report().unwrap_or_default(), lost)
+    }
+
     /// Returns the services that have to outlast the trial.
     fn begin(&mut self, trial: Trial, victims: NodeSet) -> Vec<String> {
         self.look();
-        let lost = if trial.is_gentle() || trial == Trial::PowerLoss { NodeSet::EMPTY } else { victims };
-        let services = Clients::expected(&self.site.cluster, &AGENT.report().unwrap_or_default(), lost);
+        let services = self.outlasting(trial, victims);
         self.clients.watch(&self.site.cluster, &services, true);
         let seen = Observed { nodes: self.all(), victims, ..Observed::default() };
         let incarnations = self.sight.incarnations.clone();
@@ -198,7 +219,9 @@ impl Examiner<'_> {
             self.gentle_fault(Action::RestartStorage, NodeSet::EMPTY)?;
         }
         let are_back = |examiner: &Self| victims.is_subset(examiner.sight.members) && have_dropped(examiner);
-        let actions = if self.is_fence_proven() { end.into_iter().collect() } else { safe_end(trial) };
+        let now = self.seen().clone();
+        let is_proven = is_fence_proven(&self.state.results, &now);
+        let actions = if is_proven { end.into_iter().collect() } else { safe_end(trial) };
         if trial == Trial::Pause && actions.len() > 1 {
             self.dialogue
                 .say("  The node is not resumed, because fenced-write has not proven that the disk refuses it.");
@@ -207,12 +230,6 @@ impl Examiner<'_> {
             self.have(action, victims, (action != Action::PowerOff).then_some(&are_back))?;
         }
         Ok(())
-    }
-
-    /// True if the disk has refused a fenced write in this test, and has not forgotten its keys since.
-    fn is_fence_proven(&mut self) -> bool {
-        let has_refused = self.state.results.iter().any(|entry| entry.seen.fenced_write == Some(Outcome::Refused));
-        has_refused && !self.seen().forgot_keys && !self.seen().key_returned
     }
 
     fn dropped(&self) -> NodeSet {
@@ -309,6 +326,20 @@ fn have_left(nodes: NodeSet, since: Instant) -> Option<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_paused_node_is_resumed_only_on_a_disk_that_has_refused_a_fenced_write() {
+        let calm = Observed::default();
+        let after = |fenced_write| {
+            [Entry { trial: Trial::FencedWrite, seen: Observed { fenced_write, ..calm.clone() }, note: Note::new() }]
+        };
+        assert!(is_fence_proven(&after(Some(Outcome::Refused)), &calm));
+        assert!(!is_fence_proven(&[], &calm));
+        assert!(!is_fence_proven(&after(None), &calm));
+        assert!(!is_fence_proven(&after(Some(Outcome::Accepted)), &calm));
+        assert!(!is_fence_proven(&after(Some(Outcome::Refused)), &Observed { forgot_keys: true, ..calm.clone() }));
+        assert!(!is_fence_proven(&after(Some(Outcome::Refused)), &Observed { key_returned: true, ..calm.clone() }));
+    }
 
     #[test]
     fn no_node_is_paused_while_the_storage_restarts_or_resumed_after_an_interruption() {
