@@ -17,6 +17,7 @@ pub mod keys;
 pub mod mount;
 pub mod program;
 pub mod refusal;
+pub mod revision;
 #[cfg(feature = "agent")]
 pub mod schema;
 pub mod secrets;
@@ -28,6 +29,7 @@ pub use console::Login;
 pub use heuristic::Probe;
 pub use mount::Workload;
 pub use refusal::CheckError;
+pub use revision::Revision;
 pub use tables::{
     Cluster, Console, DataDisk, FENCING, Fencing, Heuristic, Hook, LOCKS, Locks, Mount, Node, Qdisk, Resource, Service,
     TIMING, Timing,
