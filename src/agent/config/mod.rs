@@ -6,3 +6,4 @@ pub(crate) mod installed;
 pub(super) mod programs;
 pub(super) mod reconfigure;
 pub(super) mod refusal;
+pub(super) mod transfer;

@@ -1,4 +1,4 @@
-//! Receives configurations from operators and peers, passes them on to peers, and switches the agent to a new one.
+//! Receives configurations from operators, checks them, and switches the agent to a new one.
 //!
 //! The core only knows the stamps and settings of configurations. The blobs with names, addresses and heuristics are
 //! kept here.
@@ -8,42 +8,33 @@ use super::refusal::{Refusal, because};
 use crate::base::limits::BLOB_BYTES_MAX;
 use crate::base::{ConfigStamp, Key, NodeId};
 use crate::cluster::{Node, Settings};
-use crate::config::{Cluster, blob, change, secrets};
+use crate::config::{Cluster, blob, change};
 use crate::ui::services::losses::NamedLoss;
-use crate::wire::message::CONFIG_CHUNK_BYTES;
-use crate::wire::{Keys, Message};
-
-/// Delay before a chunk is requested again.
-const ASK_AGAIN_MS: u64 = 250;
-/// Delay before a refused configuration is examined again. The state of the cluster may have changed by then.
-const REFUSED_MS: u64 = 10_000;
-/// Fetching from peers is suspended for this long after each chunk uploaded by an operator.
-const OPERATOR_MS: u64 = 1_000;
 
 pub type Blob = heapless::Vec<u8, BLOB_BYTES_MAX>;
 
 /// The configurations of this node as blobs.
 pub struct Configs {
-    running: (ConfigStamp, Box<Blob>),
+    pub(super) running: (ConfigStamp, Box<Blob>),
     running_fingerprint: u64,
     /// The configuration that the core has staged or is about to stage.
-    next: (ConfigStamp, Box<Blob>),
+    pub(super) next: (ConfigStamp, Box<Blob>),
     next_cluster: Box<Cluster>,
     /// The configuration being received from a peer or an operator.
-    incoming: Box<Blob>,
+    pub(super) incoming: Box<Blob>,
     /// The active or staged blob being sent to a peer, with its secrets encrypted under a key that the peer holds.
-    outgoing: Box<Blob>,
-    outgoing_is: Option<(ConfigStamp, Key)>,
+    pub(super) outgoing: Box<Blob>,
+    pub(super) outgoing_is: Option<(ConfigStamp, Key)>,
     /// The peer and configuration being fetched.
-    from: Option<(NodeId, ConfigStamp)>,
-    ask_ms: u64,
+    pub(super) from: Option<(NodeId, ConfigStamp)>,
+    pub(super) ask_ms: u64,
     /// The last refused configuration, its retry time, and the reason.
-    refused: Option<(ConfigStamp, u64, Refusal)>,
+    pub(super) refused: Option<(ConfigStamp, u64, Refusal)>,
     /// When the operator last uploaded a chunk.
-    operator_ms: u64,
+    pub(super) operator_ms: u64,
 }
 
-fn encode(cluster: &Cluster, into: &mut Blob) -> Result<(), Refusal> {
+pub(super) fn encode(cluster: &Cluster, into: &mut Blob) -> Result<(), Refusal> {
     let _ = into.resize_default(BLOB_BYTES_MAX);
     let length = blob::encode(cluster, into).map(<[u8]>::len);
     into.truncate(length.as_ref().map_or(0, |length| *length));
@@ -170,7 +161,7 @@ impl Configs {
     }
 
     /// Checks a complete configuration and keeps it as the next one.
-    fn accept(&mut self, cluster: &Cluster, node: &Node, running: &Cluster) -> Result<Settings, Refusal> {
+    pub(super) fn accept(&mut self, cluster: &Cluster, node: &Node, running: &Cluster) -> Result<Settings, Refusal> {
         let settings = Configs::examine(cluster, node, running)?;
         self.incoming.clear();
         self.refused = None;
@@ -193,161 +184,6 @@ impl Configs {
     /// The staged configuration.
     pub fn next(&self) -> Option<&Cluster> {
         (self.next.0 != ConfigStamp::NONE).then_some(&*self.next_cluster)
-    }
-
-    /// Decrypts and checks a configuration from a peer or the quorum disk. Returns the settings for the core.
-    fn decrypt(
-        &mut self,
-        expected: ConfigStamp,
-        keys: &Keys,
-        node: &Node,
-        running: &Cluster,
-    ) -> Result<Settings, Refusal> {
-        for key in keys.all().iter().flatten() {
-            let mut cluster = blob::decode(&self.incoming).map_err(because)?;
-            secrets::encrypt(&mut cluster, key, expected);
-            if Settings::from_cluster(&cluster).stamp() == expected {
-                return self.accept(&cluster, node, running);
-            }
-        }
-        Err(because(
-            "the received data is a different configuration, or is encrypted with a cluster secret that this node does \
-             not have",
-        ))
-    }
-
-    /// Like `decrypt`, but logs and records a refusal.
-    fn take(
-        &mut self,
-        now_ms: u64,
-        expected: ConfigStamp,
-        keys: &Keys,
-        node: &Node,
-        running: &Cluster,
-    ) -> Option<Settings> {
-        let taken = self.decrypt(expected, keys, node, running);
-        if let Err(why) = &taken {
-            self.refuse(now_ms, expected, why);
-        }
-        taken.ok()
-    }
-
-    fn refuse(&mut self, now_ms: u64, config: ConfigStamp, why: impl core::fmt::Display) {
-        log::error!("configuration {config} refused: {why}");
-        self.refused = Some((config, now_ms + REFUSED_MS, because(why)));
-    }
-
-    /// Checks a configuration that was read from the quorum disk. Returns the settings for the core.
-    pub fn take_kept(
-        &mut self,
-        now_ms: u64,
-        expected: ConfigStamp,
-        blob: &Blob,
-        keys: &Keys,
-        node: &Node,
-        running: &Cluster,
-    ) -> Option<Settings> {
-        self.put_whole(blob);
-        self.take(now_ms, expected, keys, node, running)
-    }
-
-    /// A recently refused configuration and the reason. It is still reported while the configuration is fetched and
-    /// examined again.
-    pub fn refused(&self, now_ms: u64) -> Option<(ConfigStamp, &str)> {
-        let (config, again_ms, why) = self.refused.as_ref()?;
-        (now_ms < again_ms + REFUSED_MS).then_some((*config, why))
-    }
-
-    /// False if this configuration was refused recently.
-    pub fn may_try(&self, now_ms: u64, config: ConfigStamp) -> bool {
-        self.refused.as_ref().is_none_or(|(refused, again_ms, _)| *refused != config || now_ms >= *again_ms)
-    }
-
-    /// Encodes the active or staged configuration for the quorum disk. Copy 0 is encrypted with its own key, copy 1
-    /// with its previous key.
-    pub fn cover_for_disk(&self, config: ConfigStamp, copy: usize, into: &mut Blob) -> Option<Key> {
-        let held = [&self.running, &self.next].into_iter().find(|held| held.0 == config)?;
-        let mut cluster = blob::decode(&held.1).ok()?;
-        let key = [Some(cluster.key), cluster.previous_key].get(copy).copied().flatten()?;
-        let key = Key::new(&key);
-        secrets::encrypt(&mut cluster, &key, config);
-        encode(&cluster, into).ok()?;
-        Some(key)
-    }
-
-    /// The blob of the active or staged configuration, for a peer that has this key.
-    fn cover_for(&mut self, config: ConfigStamp, key: &Key) -> Option<&Blob> {
-        let is = Some((config, key.clone()));
-        if self.outgoing_is != is {
-            let held = [&self.running, &self.next].into_iter().find(|held| held.0 == config)?;
-            let mut cluster = blob::decode(&held.1).ok()?;
-            secrets::encrypt(&mut cluster, key, config);
-            self.outgoing_is = None;
-            encode(&cluster, &mut self.outgoing).ok()?;
-            self.outgoing_is = is;
-        }
-        Some(&self.outgoing)
-    }
-
-    /// The next chunk request and its destination, if one is due.
-    pub fn turn(&mut self, now_ms: u64, node: &Node) -> Option<(NodeId, Message)> {
-        if now_ms < self.operator_ms + OPERATOR_MS {
-            return None;
-        }
-        let (to, config) = node.offered_configs().find(|(_, config)| self.may_try(now_ms, *config))?;
-        if self.from != Some((to, config)) {
-            self.incoming.clear();
-            self.from = Some((to, config));
-            self.ask_ms = now_ms;
-        }
-        if now_ms < self.ask_ms {
-            return None;
-        }
-        self.ask_ms = now_ms + ASK_AGAIN_MS;
-        Some((to, Message::ConfigAsk { config, offset: self.incoming.len() as u16 }))
-    }
-
-    /// Processes a chunk or chunk request from a peer. Returns the settings for the core if a configuration is
-    /// complete.
-    pub fn frame(
-        &mut self,
-        now_ms: u64,
-        from: NodeId,
-        message: &Message,
-        (node, running): (&Node, &Cluster),
-        keys: &Keys,
-        answer: &mut dyn FnMut(&Message),
-    ) -> Option<Settings> {
-        match message {
-            Message::ConfigAsk { config, offset } => {
-                let blob = self.cover_for(*config, keys.shared_with(from)?)?;
-                let rest = blob.get(usize::from(*offset)..).filter(|rest| !rest.is_empty())?;
-                let mut bytes = [0; CONFIG_CHUNK_BYTES];
-                let length = rest.len().min(CONFIG_CHUNK_BYTES);
-                bytes[..length].copy_from_slice(&rest[..length]);
-                answer(&Message::ConfigChunk { config: *config, offset: *offset, total: blob.len() as u16, bytes });
-                None
-            }
-            Message::ConfigChunk { config, offset, total, bytes } => {
-                let (offset, total) = (usize::from(*offset), usize::from(*total));
-                if self.from != Some((from, *config)) || offset != self.incoming.len() || offset >= total {
-                    return None;
-                }
-                let length = (total - offset).min(CONFIG_CHUNK_BYTES);
-                if self.incoming.extend_from_slice(&bytes[..length]).is_err() {
-                    self.from = None;
-                    self.refuse(now_ms, *config, format_args!("the configuration is too large"));
-                    return None;
-                }
-                self.ask_ms = now_ms;
-                if self.incoming.len() < total {
-                    return None;
-                }
-                self.from = None;
-                self.take(now_ms, *config, keys, node, running)
-            }
-            _ => None,
-        }
     }
 
     /// Call this after each step. Returns the configuration if the core has switched to the staged one.

@@ -1,12 +1,15 @@
 //! Transfers of configurations between agents, from an operator, and from the quorum disk.
 
+use super::super::transfer::{ASK_AGAIN_MS, OPERATOR_MS, REFUSED_MS};
 use super::*;
 use crate::base::trace::Ring;
 use crate::base::{Incarnation, NodeSet, Nonce, Term, ViewId};
 use crate::cluster::event::{Actions, Boot, Event};
 use crate::config::build::Loopback;
+use crate::config::secrets;
 use crate::disk::NodeFlags;
-use crate::wire::message::Heartbeat;
+use crate::wire::message::{CONFIG_CHUNK_BYTES, Heartbeat};
+use crate::wire::{Keys, Message};
 
 fn id(node: u8) -> NodeId {
     NodeId::new(node).unwrap()
