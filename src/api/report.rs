@@ -257,6 +257,8 @@ pub enum ServiceState {
 pub struct ConfigStatus {
     pub cluster: String,
     pub active: Stamp,
+    /// The active [`Revision`](crate::config::Revision). An agent of 0.2.0 does not tell it.
+    pub revision: Option<String>,
     pub staged: Option<Stamp>,
     pub refused: Option<Stamp>,
     pub restart_due: bool,

@@ -231,6 +231,8 @@ impl Display for Leaving {
 /// The remaining work for the active configuration on one node: its installation, a restart, and its copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ConfigInfo {
+    /// With the version, this is its revision.
+    pub fingerprint: u64,
     /// The node's compiled file has another one. Of an image, the agent knows only the one that it has booted with.
     pub boots_with_another: bool,
     /// It changes settings that an agent takes only at its start.

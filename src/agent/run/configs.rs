@@ -37,6 +37,7 @@ impl Agent {
     /// How far the active configuration has come on this node.
     pub(super) fn config_info(&self) -> ConfigInfo {
         ConfigInfo {
+            fingerprint: self.configs.running_fingerprint(),
             boots_with_another: !self.installed.is(self.configs.running_fingerprint()),
             has_old_settings: self.has_old_settings,
             held: self.config_held_until_ms.map(|_| self.configs.next_stamp()),

@@ -8,6 +8,7 @@ use super::super::snapshot::Snapshot;
 use super::super::wrap::Wrap;
 use super::{document, ids};
 use crate::base::{ConfigStamp, NodeId, NodeSet};
+use crate::config::Revision;
 
 /// Whether a staged configuration is waiting to come into force.
 pub(super) fn waits(snapshot: &Snapshot<'_>) -> bool {
@@ -94,6 +95,8 @@ pub(super) fn json(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
     };
     document("config-status", snapshot, out, |json| {
         json.object("active", |json| stamp(json, snapshot.status.config))?;
+        let Snapshot { status, agent, .. } = snapshot;
+        json.text("revision", Revision { version: status.config.version, fingerprint: agent.config.fingerprint })?;
         json.flag("restart_due", snapshot.agent.config.has_old_settings)?;
         json.flag("previous_key", snapshot.agent.cluster.previous_key.is_some())?;
         json.list("old_key", |list| ids(snapshot.agent.old_key, list))?;
