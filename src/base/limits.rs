@@ -36,10 +36,10 @@ pub const RESOURCES_MAX: usize = 32;
 pub const ALL_RESOURCES_MAX: usize = 256;
 /// Bytes of the parameters of a resource agent, with one between any two.
 pub const PARAMETERS_BYTES_MAX: usize = 1024;
-/// Bytes of the resources of one service in a compiled configuration.
-pub const RESOURCES_BYTES_MAX: usize = 8 * 1024;
-/// Bytes of all services in a compiled configuration.
-pub const SERVICES_BYTES_MAX: usize = 28 * 1024;
+/// Bytes of the resources of one service in a compiled configuration. Each takes a byte more than in format 2.
+pub const RESOURCES_BYTES_MAX: usize = 8 * 1024 + RESOURCES_MAX;
+/// Bytes of all services in a compiled configuration. Those of format 2 fit, although their lengths may grow too.
+pub const SERVICES_BYTES_MAX: usize = 28 * 1024 + ALL_RESOURCES_MAX + SERVICES_MAX;
 /// Bytes kept of each line that a heuristic's program prints.
 pub const OUTPUT_LINE_BYTES_MAX: usize = 96;
 /// Bytes of a line that an operation on a resource adds to the event log.

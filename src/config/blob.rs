@@ -3,27 +3,27 @@
 //! | bytes | content |
 //! |---|---|
 //! | 0..4 | magic `QRTC` |
-//! | 4..6 | format version, little-endian |
+//! | 4..6 | number of the [`Format`], little-endian |
 //! | 6..8 | zero |
 //! | 8..12 | length of the payload, little-endian |
-//! | 12..12+n | postcard of [`Cluster`] |
+//! | 12..12+n | postcard of [`Cluster`]; for format 2 see `format_2` |
 //! | 12+n..16+n | CRC-32C of everything before it, little-endian |
 //!
 //! Bytes after that are ignored, since a blob can be in a padded file.
+
+mod format_2;
 
 use core::fmt;
 
 use sha2::{Digest, Sha256};
 
-use super::{CheckError, Cluster, check};
+use super::refusal::refuse;
+use super::{CheckError, Cluster, Format, check};
 use crate::base::CRC32C;
 use crate::base::limits::BLOB_BYTES_MAX;
 
 /// First bytes of every blob.
 pub const MAGIC: [u8; 4] = *b"QRTC";
-/// The format; see docs/internals/formats.md. Postcard is not self-describing, so any change of [`Cluster`] is a new
-/// one.
-pub const VERSION: u16 = 2;
 
 const HEAD: usize = 12;
 const TAIL: usize = 4;
@@ -71,7 +71,7 @@ impl fmt::Display for BlobError {
             ),
             BlobError::Version(found) => write!(
                 f,
-                "the compiled configuration has format {found}, and this version reads {VERSION}; compile it again \
+                "the compiled configuration has format {found}, and this version reads 2 and 3; compile it again \
                  with this version, as `quorate setup` does"
             ),
             BlobError::Crc => f.write_str("the compiled configuration is damaged (wrong checksum); rebuild the image"),
@@ -101,9 +101,13 @@ pub fn encode<'b>(cluster: &Cluster, buffer: &'b mut [u8]) -> Result<&'b [u8], B
         return Err(BlobError::Full);
     }
     let room = buffer.len() - TAIL;
-    let length = postcard::to_slice(cluster, &mut buffer[HEAD..room]).map_err(|_| BlobError::Full)?.len();
+    let length = match cluster.format {
+        Format::Two => format_2::encode(cluster, &mut buffer[HEAD..room]),
+        Format::Three => postcard::to_slice(cluster, &mut buffer[HEAD..room]).ok().map(|payload| payload.len()),
+    };
+    let length = length.ok_or(BlobError::Full)?;
     buffer[..4].copy_from_slice(&MAGIC);
-    buffer[4..6].copy_from_slice(&VERSION.to_le_bytes());
+    buffer[4..6].copy_from_slice(&cluster.format.number().to_le_bytes());
     buffer[6..8].fill(0);
     buffer[8..12].copy_from_slice(&(length as u32).to_le_bytes());
     let end = HEAD + length;
@@ -122,9 +126,7 @@ pub fn decode(bytes: &[u8]) -> Result<Cluster, BlobError> {
         return Err(if text { BlobError::Text } else { BlobError::Magic });
     }
     let version = u16::from_le_bytes([head[4], head[5]]);
-    if version != VERSION {
-        return Err(BlobError::Version(version));
-    }
+    let format = Format::numbered(version).ok_or(BlobError::Version(version))?;
     let length = u32::from_le_bytes([head[8], head[9], head[10], head[11]]) as usize;
     if length > BLOB_BYTES_MAX {
         return Err(BlobError::Short);
@@ -134,7 +136,11 @@ pub fn decode(bytes: &[u8]) -> Result<Cluster, BlobError> {
     if CRC32C.checksum(&bytes[..end]).to_le_bytes() != tail {
         return Err(BlobError::Crc);
     }
-    let cluster = postcard::from_bytes_exact(&bytes[HEAD..end]).map_err(|_| BlobError::Payload)?;
+    let cluster = match format {
+        Format::Two => format_2::decode(&bytes[HEAD..end]),
+        Format::Three => postcard::from_bytes_exact(&bytes[HEAD..end]).ok(),
+    };
+    let cluster = cluster.filter(|cluster| cluster.format == format).ok_or(BlobError::Payload)?;
     accept(&cluster)?;
     Ok(cluster)
 }
@@ -145,5 +151,24 @@ fn accept(cluster: &Cluster) -> Result<(), BlobError> {
         return Err(BlobError::Payload);
     }
     check::cluster(cluster).map_err(BlobError::Check)?;
+    fits_format(cluster).map_err(BlobError::Check)?;
     cluster.nodes.is_sorted_by_key(|node| node.id).ok_or(BlobError::Order)
+}
+
+/// Refuses what format 2 has no room for.
+fn fits_format(cluster: &Cluster) -> Result<(), CheckError> {
+    if cluster.format != Format::Two {
+        return Ok(());
+    }
+    if let Some(setting) = cluster.setting_of_format_3() {
+        return refuse!("cluster.format"; "format 2 has no setting `{setting}`"; "write format = 3");
+    }
+    match format_2::services_bytes(&cluster.services) {
+        Some(_) => Ok(()),
+        None => refuse!(
+            "service";
+            "the services are too large for format 2";
+            "use shorter paths, or move long arguments and parameters into scripts"
+        ),
+    }
 }

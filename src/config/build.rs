@@ -7,7 +7,7 @@ use heapless::{String, Vec};
 use super::refusal::{CheckError, refuse};
 use super::service::Services;
 use super::{
-    Address, Cluster, Console, DataDisk, FENCING, Fencing, LOCKS, Node, Qdisk, TIMING, Timing, Workload, check,
+    Address, Cluster, Console, DataDisk, FENCING, Fencing, Format, LOCKS, Node, Qdisk, TIMING, Timing, Workload, check,
     defaults,
 };
 use crate::base::limits::NODES_MAX;
@@ -81,6 +81,7 @@ impl Loopback<'_> {
             name: text("cluster.name", self.name)?,
             id: ClusterId(id),
             version: 1,
+            format: Format::Three,
             key: self.key,
             previous_key: None,
             port: defaults::PORT,

@@ -40,6 +40,14 @@ pub fn allowed(before: &Cluster, after: &Cluster, me: NodeId) -> Result<(), Chec
 /// Like [`allowed`]. `outage` is the way out for a change that needs all nodes stopped.
 pub fn allowed_or(before: &Cluster, after: &Cluster, me: NodeId, outage: &str) -> Result<(), CheckError> {
     can_run(before, after, me, outage)?;
+    if after.format < before.format {
+        let format = before.format;
+        return refuse!(
+            "cluster.format";
+            "the cluster runs format {format}, and cannot go back to an older one";
+            "write format = {format} in [cluster], and compile the file again"
+        );
+    }
     before.nodes.iter().try_for_each(|node| keeps_identity(node, after))?;
     timing(&before.timing, &after.timing)
 }
@@ -210,6 +218,7 @@ pub fn take_over(running: &mut Cluster, next: &Cluster) {
         name,
         id,
         version,
+        format,
         key,
         previous_key,
         port,
@@ -227,7 +236,7 @@ pub fn take_over(running: &mut Cluster, next: &Cluster) {
         services,
     } = next;
     running.name.clone_from(name);
-    (running.id, running.version, running.port) = (*id, *version, *port);
+    (running.id, running.version, running.format, running.port) = (*id, *version, *format, *port);
     (running.key, running.previous_key) = (*key, *previous_key);
     running.nodes.clone_from(nodes);
     running.qdisk.clone_from(qdisk);

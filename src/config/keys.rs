@@ -9,7 +9,7 @@ use heapless::{String, Vec};
 use super::hook::Kinds;
 use super::refusal::{CheckError, refuse};
 use super::service::CheckCommand;
-use super::{Address, Demand};
+use super::{Address, Demand, Format};
 use crate::base::{ClusterId, DiskSet, NodeId, ServiceSet};
 
 /// One key, or one table, as an admin writes it.
@@ -154,6 +154,7 @@ macro_rules! setting {
 setting! {
     u16: Number;
     u32: Number;
+    Format: Number;
     ClusterId: Number;
     NodeId: Number;
     bool: Flag;

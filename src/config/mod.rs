@@ -11,6 +11,7 @@ pub mod check;
 pub mod console;
 pub mod defaults;
 pub mod device;
+pub mod format;
 pub mod heuristic;
 pub mod hook;
 pub mod keys;
@@ -26,6 +27,7 @@ pub mod show;
 pub mod tables;
 
 pub use console::Login;
+pub use format::Format;
 pub use heuristic::Probe;
 pub use mount::Workload;
 pub use refusal::CheckError;
@@ -97,6 +99,13 @@ impl Node {
     /// The name or MAC address of the card that the agent owns in the network with this index.
     pub fn own_card(&self, network: usize) -> Option<&str> {
         self.interfaces.get(network).map(|card| card.as_str()).filter(|card| !card.is_empty())
+    }
+}
+
+impl Resource {
+    /// Would a second running copy damage data?
+    pub fn is_exclusive(&self) -> bool {
+        self.exclusive.unwrap_or_else(|| defaults::exclusive(&self.kind)) || matches!(self.kind, service::Kind::Lvm(_))
     }
 }
 
@@ -179,6 +188,12 @@ impl Cluster {
             (Some(qdisk), Some(data)) => device::same_lun(&qdisk.device, &data.device),
             _ => false,
         }
+    }
+
+    /// The name of a setting in use that format 2 does not have.
+    pub fn setting_of_format_3(&self) -> Option<&'static str> {
+        let has_optional = self.services.iter().any(|service| service.resources.iter().any(|it| it.optional));
+        has_optional.then_some("optional")
     }
 
     /// The votes of all nodes.

@@ -27,7 +27,7 @@ use super::hook::{Kind, KindNames, Kinds};
 use super::keys::{Key, Takes};
 use super::program::CommandLine;
 use super::refusal::{CheckError, Report, refuse};
-use super::{Address, Cluster, Demand, Login, Workload, check, program, show};
+use super::{Address, Cluster, Demand, Format, Login, Workload, check, program, show};
 use crate::base::limits::{COMMAND_BYTES_MAX, NODES_MAX};
 use crate::base::{ClusterId, NodeId, mac};
 use advice::Advisor;
@@ -57,6 +57,9 @@ fn cluster(entries: &Entries, findings: &RefCell<Findings>, advisor: Advisor) ->
             let full = qdisk.heuristics.iter().fold(0u16, |sum, heuristic| sum.saturating_add(heuristic.score));
             qdisk.min_score = defaults::min_score(full);
         }
+    }
+    if cluster.setting_of_format_3().is_some() {
+        cluster.format = Format::Three;
     }
     check::all(&cluster, &mut *findings.borrow_mut());
     addresses::check(&cluster, &mut *findings.borrow_mut());
@@ -243,6 +246,7 @@ read! {
     u16: |at| at.number();
     u32: |at| at.number();
     ClusterId: |at| Ok(at.number()?.map(ClusterId));
+    Format: |at| Ok(at.number()?.and_then(Format::numbered));
     bool: |at| Ok(at.flag());
     Demand: |at| Ok([Demand::Required, Demand::Preferred].into_iter().find(|one| Some(one.as_str()) == at.text()));
 }

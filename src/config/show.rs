@@ -12,7 +12,7 @@ use super::hook::Kinds;
 use super::keys::{Key, Setting};
 use super::program::CommandLine;
 use super::service::{CheckCommand, Kind, Packed, Required};
-use super::{Address, Cluster, Demand, Login, Timing, Workload};
+use super::{Address, Cluster, Demand, Format, Login, Timing, Workload};
 use crate::base::{ClusterId, DiskSet, NodeId, ServiceSet, mac};
 
 /// Shown in place of a key or a password.
@@ -198,12 +198,24 @@ macro_rules! show_as {
     )* };
 }
 show_as! {
-    bool: |flag: &bool| *flag;
     // A key of the cluster or of the quorum disk.
     [u8; 32]: |_| Text(KEY_SET);
     [u8; 6]: |address: &[u8; 6]| Quoted(mac::text(*address));
     Demand: |demand: &Demand| Text(demand.as_str());
     Kinds: |kinds: &Kinds| { let kinds = *kinds; List(move || kinds.iter().map(|kind| Text(kind.as_str()))) };
+}
+
+impl Show for bool {
+    fn show(&self, key: &'static Key, out: &mut Lines<'_>) -> fmt::Result {
+        // quorate 0.2 can read the text of a configuration that uses nothing new.
+        if key.name == "optional" && !self { Ok(()) } else { out.line(key, self) }
+    }
+}
+
+impl Show for Format {
+    fn show(&self, key: &'static Key, out: &mut Lines<'_>) -> fmt::Result {
+        if *self == Format::Two { Ok(()) } else { out.number(key, self.number().into()) }
+    }
 }
 
 impl<const N: usize> Show for String<N> {

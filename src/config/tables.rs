@@ -9,7 +9,7 @@ use super::hook::Kinds;
 use super::keys::{ANY, Key, NEEDED, Setting, Takes, table};
 use super::program::CommandLine;
 use super::service::{CheckCommand, Kind, PREFERRED_MAX, Packed, Resources, Services};
-use super::{Address, Demand, Login, Probe, Workload};
+use super::{Address, Demand, Format, Login, Probe, Workload};
 use crate::base::limits::{
     DATA_DISKS_MAX, HEURISTICS_MAX, HOOKS_MAX, LABEL_BYTES_MAX, MOUNTS_MAX, NAME_BYTES_MAX, NETWORKS_MAX, NODES_MAX,
     PATH_BYTES_MAX,
@@ -27,6 +27,8 @@ table! {
         id: ClusterId = ClusterId(defaults::cluster_id(&name)) => "derived from `name`, as cman did", 1..=u16::MAX;
         /// Version of the configuration. `quorate setup` and `quorate config apply` raise it for you; see "Versions".
         version: u32 = 1, 1..=3_000_000_000;
+        /// The oldest format in which the file may be compiled. quorate 0.2 cannot read format 3; see "Formats".
+        format: Format = Format::Two => "2", 2..=3;
         /// The cluster secret, 64 hex digits. Nodes sign their messages with it, and anybody who has it can fence every
         /// node. Setup generates it, as does `head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \n'`.
         key: [u8; 32];
@@ -204,6 +206,9 @@ table! {
         exclusive: Option<bool> = None => "true for storage and VMs";
         /// `address`: with `false`, the service also starts and stays on a node whose network interface has no link.
         monitor_link: Option<bool> = None => "true";
+        /// `agent`, `program`, `unit`: the service runs without this resource. If it fails, it is restarted alone, and
+        /// the service neither moves nor stops. List it after all other resources. It cannot be `exclusive`.
+        optional: bool = false;
     }
 }
 

@@ -35,6 +35,7 @@ pub(in crate::config) fn check(cluster: &Cluster, report: &mut dyn Report) {
         for (index, whole) in service.resources.iter().enumerate() {
             let (path, kind) = (format_args!("service[{at}].resource[{}]", index + 1), &whole.kind);
             report.note(options(&path, &whole));
+            report.note(optional(&path, &whole, index, &service));
             report.note(check_command(&path, &whole));
             report.note(overlap::with_cluster(&path, kind, cluster));
             let outcome = resource(&path, kind, cluster, report);
@@ -60,6 +61,39 @@ fn options(path: &dyn Display, resource: &Resource) -> Result<(), CheckError> {
     } else {
         Ok(())
     }
+}
+
+/// An optional resource restarts alone, so nothing that the service needs may be started on top of it.
+fn optional(path: &dyn Display, resource: &Resource, index: usize, service: &Service) -> Result<(), CheckError> {
+    if !resource.optional {
+        return Ok(());
+    }
+    if !matches!(resource.kind, Kind::Agent { .. } | Kind::Program(_) | Kind::Unit(_)) {
+        return refuse!("{path}.optional"; "only an agent, a program or a unit can be optional"; "remove it");
+    }
+    if resource.is_exclusive() {
+        return refuse!(
+            "{path}.optional";
+            "this resource is exclusive, so a second copy of it must stop the service";
+            "remove it, or write exclusive = false if a second copy damages no data"
+        );
+    }
+    let mut later = (1..).zip(service.resources.iter()).skip(index + 1);
+    if let Some((needed, _)) = later.find(|(_, other)| !other.optional) {
+        return refuse!(
+            "{path}.optional";
+            "the service needs resource {needed}, which is listed after this one";
+            "list the optional resources last"
+        );
+    }
+    if index == 0 {
+        return refuse!(
+            "{path}.optional";
+            "all resources of the service are optional, so it could never fail";
+            "remove it from the resource that the service needs"
+        );
+    }
+    Ok(())
 }
 
 fn check_command(path: &dyn Display, resource: &Resource) -> Result<(), CheckError> {

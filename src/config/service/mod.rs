@@ -75,14 +75,36 @@ impl Service {
     /// CRC-32C of the definition without its time limits. Their defaults depend on the resource agents of the machine
     /// that compiles it, which must not keep nodes from voting together.
     pub fn digest(&self) -> u32 {
-        let unlimited = self.resources.iter().map(|it| Resource { start_ms: 0, stop_ms: 0, check_timeout_ms: 0, ..it });
         let head = digest(&Service { resources: Resources::NONE, ..self.clone() });
-        unlimited.fold(head, |before, resource| digest(&(before, resource)))
+        self.resources.iter().fold(head, |before, resource| resource.digest_after(before))
     }
 
     /// CRC-32C of the resources without their timeouts. A service is restarted when this changes.
     pub fn resources_digest(&self) -> u32 {
         self.kinds().fold(0, |before: u32, kind| digest(&(before, kind)))
+    }
+}
+
+impl Resource {
+    /// Continues [`Service::digest`]. Settings that quorate 0.2 does not have count only where they are used, so that
+    /// both releases compute the same stamp.
+    fn digest_after(&self, before: u32) -> u32 {
+        let Resource {
+            kind,
+            start_ms: _,
+            stop_ms: _,
+            check_ms,
+            check_timeout_ms: _,
+            check,
+            trust_stop,
+            exclusive,
+            monitor_link,
+            optional,
+        } = self;
+        let limit_ms = 0u32;
+        let times_ms = (limit_ms, limit_ms, check_ms, limit_ms);
+        let common = digest(&(before, kind, times_ms, check, trust_stop, exclusive, monitor_link));
+        if *optional { digest(&(common, "optional")) } else { common }
     }
 }
 

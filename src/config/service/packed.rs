@@ -26,7 +26,15 @@ impl<T: Serialize + DeserializeOwned, const COUNT: usize, const BYTES: usize> Pa
         self.iter().count() < COUNT && self.append(item)
     }
 
-    fn append(&mut self, item: &T) -> bool {
+    /// The list of these items; `None` if they do not fit.
+    pub(in crate::config) fn collect(mut items: impl Iterator<Item = T>) -> Option<Self> {
+        let mut list = Self::NONE;
+        let fits = items.by_ref().take(COUNT).all(|item| list.append(&item));
+        (fits && items.next().is_none()).then_some(list)
+    }
+
+    /// Like `push`, but the caller counts the items.
+    pub(in crate::config) fn append(&mut self, item: &T) -> bool {
         let end = self.0.len();
         let length = postcard::serialized_size(item);
         length.is_ok_and(|length: usize| self.0.resize(end + length, 0).is_ok())
@@ -49,7 +57,7 @@ impl<T: Serialize + DeserializeOwned, const COUNT: usize, const BYTES: usize> Pa
     }
 
     /// True if `push` could have made these bytes. Decoding does not check that.
-    pub(super) fn is_exact(&self) -> bool {
+    pub(in crate::config) fn is_exact(&self) -> bool {
         let mut again = Self::NONE;
         self.iter().take(COUNT).all(|item| again.append(&item)) && again.0 == self.0
     }

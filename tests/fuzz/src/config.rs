@@ -5,7 +5,7 @@ use quorate::base::trace::Ring;
 use quorate::base::{NodeId, Nonce};
 use quorate::cluster::{Actions, Boot, Event, Node, Settings};
 use quorate::config::schema::text;
-use quorate::config::{Cluster, blob, check};
+use quorate::config::{Cluster, Format, blob, check};
 use quorate::disk::{Expect, Unit};
 
 use crate::record::crc;
@@ -16,9 +16,11 @@ const HEAD: usize = 12;
 pub fn blob(bytes: &[u8]) {
     read(bytes);
     let length = (bytes.len() as u32).to_le_bytes();
-    let mut whole = [&blob::MAGIC[..], &blob::VERSION.to_le_bytes(), &[0, 0], &length, bytes].concat();
-    whole.extend(crc(&whole));
-    read(&whole);
+    for format in [Format::Two, Format::Three] {
+        let mut whole = [&blob::MAGIC[..], &format.number().to_le_bytes(), &[0, 0], &length, bytes].concat();
+        whole.extend(crc(&whole));
+        read(&whole);
+    }
 }
 
 fn read(bytes: &[u8]) {
@@ -63,6 +65,7 @@ fn usable(cluster: &Cluster) {
     let mut buffer = [0; BLOB_BYTES_MAX];
     let blob = match blob::encode(cluster, &mut buffer) {
         Err(blob::BlobError::Full) if !cluster.services.is_empty() => return,
+        Err(blob::BlobError::Check(refused)) if refused.reason.contains("too large for format 2") => return,
         encoded => encoded.expect("an accepted configuration fits a blob"),
     };
     assert_eq!(blob::decode(blob).as_ref(), Ok(cluster));

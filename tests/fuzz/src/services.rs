@@ -26,6 +26,7 @@ pub fn configured() -> Services {
         trust_stop: false,
         exclusive: None,
         monitor_link: None,
+        optional: false,
     };
     let mut services = Services::NONE;
     for (index, name) in (0u16..).zip(NAMES) {

@@ -2,6 +2,7 @@
 
 mod change;
 mod commands;
+mod formats;
 mod import;
 mod mistakes;
 mod schema;

@@ -114,7 +114,7 @@ fn the_most_services_pass_every_command() {
     let probes = format!("[[qdisk.heuristic]]\nkind = 'program'\ntarget = '/{}'\n", "h".repeat(239)).repeat(16);
     let long = "k".repeat(56);
     for (text, why) in [
-        (file(3, &most_services(3, 60, 5000)), "the services take more than 28672 bytes"),
+        (file(3, &most_services(3, 60, 5000)), "the services take more than 28960 bytes"),
         (file(NODES_MAX, &most_services(16, 51, 5000)) + &probes, "has more than 32768 bytes"),
         (format!("{long} = [{}]", "'abcde',".repeat(8100)), "more than 6144 values"),
         (format!("{}a = 1", "abcdefg.".repeat(8100)), "max recursion depth"),

@@ -34,6 +34,7 @@ pub fn resource(kind: Kind) -> Resource {
         trust_stop: false,
         exclusive: None,
         monitor_link: None,
+        optional: false,
     }
 }
 

@@ -1,0 +1,86 @@
+//! The two formats of the compiled configuration.
+
+use quorate::base::NodeId;
+use quorate::base::limits::BLOB_BYTES_MAX;
+use quorate::cluster::Settings;
+use quorate::config::schema::text;
+use quorate::config::{Cluster, Format, blob, change, show};
+
+const PINNED: &str = include_str!("../../data/samples/pinned.toml");
+const UNIT: &str = "{ kind = 'unit', unit = 'db.service' }";
+const EXPORTER: &str = "{ kind = 'unit', unit = 'exporter.service', optional = true }";
+
+fn pinned() -> Cluster {
+    text::cluster(PINNED).unwrap()
+}
+
+fn with_resources(resources: &[&str]) -> Result<Cluster, String> {
+    let service = format!("\n[[service]]\nname = 'new'\nresource = [{}]\n", resources.join(", "));
+    text::cluster(&format!("{PINNED}{service}")).map_err(|error| error.what)
+}
+
+fn encoded(cluster: &Cluster) -> Result<Vec<u8>, String> {
+    blob::encode(cluster, &mut [0; BLOB_BYTES_MAX]).map(<[u8]>::to_vec).map_err(|error| error.to_string())
+}
+
+fn shown(cluster: &Cluster) -> String {
+    let mut shown = String::new();
+    show::toml(cluster, &mut shown).unwrap();
+    shown
+}
+
+/// The number is what quorate 0.2.0 computes.
+#[test]
+fn the_stamp_is_that_of_the_last_release_in_both_formats() {
+    for format in [Format::Two, Format::Three] {
+        assert_eq!(Settings::from_cluster(&Cluster { format, ..pinned() }).stamp().digest, 0x7939_7827);
+    }
+}
+
+#[test]
+fn a_file_has_format_2_unless_it_asks_for_more() {
+    assert_eq!(encoded(&pinned()).unwrap()[4], 2);
+    let text = shown(&pinned());
+    assert!(!text.contains("format") && !text.contains("optional"), "{text}");
+    let asked = text::cluster(&PINNED.replace("[cluster]", "[cluster]\nformat = 3")).unwrap();
+    for cluster in [asked, with_resources(&[UNIT, EXPORTER]).unwrap()] {
+        let bytes = encoded(&cluster).unwrap();
+        assert_eq!((bytes[4], blob::decode(&bytes).as_ref()), (3, Ok(&cluster)));
+        assert!(shown(&cluster).contains("\nformat = 3\n"));
+    }
+}
+
+#[test]
+fn format_2_never_drops_a_setting() {
+    let cluster = Cluster { format: Format::Two, ..with_resources(&[UNIT, EXPORTER]).unwrap() };
+    assert!(encoded(&cluster).unwrap_err().contains("format 2 has no setting `optional`"));
+}
+
+#[test]
+fn nodes_that_disagree_about_optional_do_not_vote_together() {
+    let stamp = |last: &str| Settings::from_cluster(&with_resources(&[UNIT, last]).unwrap()).stamp();
+    assert_ne!(stamp(EXPORTER), stamp(&EXPORTER.replace("true", "false")));
+}
+
+#[test]
+fn only_the_last_daemons_of_a_service_can_be_optional() {
+    assert!(shown(&with_resources(&[UNIT, EXPORTER]).unwrap()).contains("\noptional = true\n"));
+    for (resources, why) in [
+        (&[EXPORTER][..], "all resources of the service are optional"),
+        (&[EXPORTER, UNIT], "the service needs resource 2"),
+        (&[UNIT, "{ kind = 'port', port = 4711, optional = true }"], "only an agent, a program or a unit"),
+        (&[UNIT, "{ kind = 'program', program = '/p', exclusive = true, optional = true }"], "is exclusive"),
+        (&[UNIT, "{ kind = 'agent', agent = 'heartbeat:VirtualDomain', optional = true }"], "is exclusive"),
+    ] {
+        let refusal = with_resources(resources).unwrap_err();
+        assert!(refusal.contains(".optional: ") && refusal.contains(why), "{refusal}");
+    }
+}
+
+#[test]
+fn a_cluster_does_not_go_back_but_a_node_with_a_newer_image_follows_it() {
+    let (before, me) = (Cluster { format: Format::Three, ..pinned() }, NodeId::new(1).unwrap());
+    let after = Cluster { version: before.version + 1, ..pinned() };
+    assert_eq!(change::allowed(&before, &after, me).unwrap_err().path, "cluster.format");
+    assert_eq!(change::may_catch_up(&before, &after, me), Ok(()));
+}
