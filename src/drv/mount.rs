@@ -8,8 +8,10 @@ pub(crate) mod gfs2;
 pub(crate) mod helper;
 pub(crate) mod journals;
 pub(super) mod ocfs2;
+pub mod options;
+pub mod trial;
 
-use std::ffi::{CString, OsStr, OsString};
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -20,8 +22,9 @@ use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
-use rustix::mount::{MountFlags, UnmountFlags};
+use rustix::mount::UnmountFlags;
 
+use self::options::Options;
 use super::os::boot::resolve_device;
 
 /// The kernel's table of mounts visible to this process.
@@ -160,8 +163,8 @@ pub fn mount(wanted: &Wanted<'_>, now_ms: fn() -> u64, emit: &mut dyn FnMut(Repo
     };
     emit(Report::WaitingForKernel);
     let asked_ms = now_ms();
-    let (flags, data) = split(wanted.kind, &options);
-    match rustix::mount::mount(&device, wanted.directory, wanted.kind, flags, data.as_deref()) {
+    let options = with_defaults(wanted.kind, &options);
+    match mount_with(&device, wanted, &Options::parse(&options)) {
         Ok(()) => {
             let took_ms = since(asked_ms, now_ms);
             Report::Done { took_ms, listed: there(wanted) == Ok(true) }
@@ -170,6 +173,15 @@ pub fn mount(wanted: &Wanted<'_>, now_ms: fn() -> u64, emit: &mut dyn FnMut(Repo
         Err(Errno::BUSY) if there(wanted) == Ok(true) => Report::Done { took_ms: 0, listed: true },
         Err(errno) => Report::Failed(Fault::Kernel(errno.raw_os_error())),
     }
+}
+
+fn mount_with(device: &Path, wanted: &Wanted<'_>, options: &Options<'_>) -> Result<(), Errno> {
+    // An image has no programs that could carry these out.
+    if !options.of_root.is_empty() {
+        return Err(Errno::INVAL);
+    }
+    rustix::mount::mount(device, wanted.directory, wanted.kind, options.flags, options.data().as_deref())?;
+    options.propagate(wanted.directory)
 }
 
 /// Does the work of the file system's mount helper. Returns the options, and a note to keep until mount(2) has
@@ -228,45 +240,10 @@ fn errno_of(error: &io::Error) -> i32 {
     error.raw_os_error().unwrap_or(Errno::IO.raw_os_error())
 }
 
-/// Parses options like mount(8): generic ones become flags, userspace-only ones are ignored, and the rest is passed to
-/// the file system. A GFS2 gets the options of the module `gfs2`.
-pub fn split(kind: &str, options: &str) -> (MountFlags, Option<CString>) {
-    let (mut flags, mut data) = (MountFlags::empty(), String::new());
-    let options = if kind == "gfs2" { gfs2::with_panic(&gfs2::with_dlm(options)) } else { options.into() };
-    for option in options.split(',').filter(|option| !option.is_empty()) {
-        // As in mount(8), later options override earlier ones.
-        if let Some((_, _, flag)) = FLAGS.iter().find(|(set, _, _)| *set == option) {
-            flags |= *flag;
-        } else if let Some((_, _, flag)) = FLAGS.iter().find(|(_, clear, _)| *clear == option) {
-            flags -= *flag;
-        } else if !FOR_TOOLS.contains(&option) && !option.starts_with("x-") {
-            data.push_str(if data.is_empty() { "" } else { "," });
-            data.push_str(option);
-        }
-    }
-    // Options cannot contain a NUL, because neither the configuration nor a command line can.
-    (flags, (!data.is_empty()).then(|| CString::new(data).ok()).flatten())
+/// Adds the options that a file system of this type needs. A GFS2 gets those of the module `gfs2`.
+pub fn with_defaults(kind: &str, options: &str) -> String {
+    if kind == "gfs2" { gfs2::with_panic(&gfs2::with_dlm(options)) } else { options.into() }
 }
-
-/// Generic mount options with their opposites.
-const FLAGS: [(&str, &str, MountFlags); 13] = [
-    ("ro", "rw", MountFlags::RDONLY),
-    ("noatime", "atime", MountFlags::NOATIME),
-    ("nodiratime", "diratime", MountFlags::NODIRATIME),
-    ("relatime", "norelatime", MountFlags::RELATIME),
-    ("strictatime", "nostrictatime", MountFlags::STRICTATIME),
-    ("lazytime", "nolazytime", MountFlags::LAZYTIME),
-    ("nodev", "dev", MountFlags::NODEV),
-    ("nosuid", "suid", MountFlags::NOSUID),
-    ("noexec", "exec", MountFlags::NOEXEC),
-    ("nosymfollow", "symfollow", MountFlags::NOSYMFOLLOW),
-    ("sync", "async", MountFlags::SYNCHRONOUS),
-    ("dirsync", "nodirsync", MountFlags::DIRSYNC),
-    ("silent", "loud", MountFlags::SILENT),
-];
-
-/// Userspace-only mount options.
-const FOR_TOOLS: [&str; 5] = ["defaults", "auto", "noauto", "nofail", "_netdev"];
 
 /// The type of the file system mounted on a directory. If there are several, the topmost one.
 pub fn mounted(directory: &str) -> io::Result<Option<String>> {
@@ -471,18 +448,13 @@ mod tests {
     }
 
     #[test]
-    fn options_are_parsed_like_by_mount() {
-        let split = |options: &str| split("ext4", options);
-        let data = |options: &str| split(options).1.map(|data| data.into_string().unwrap());
-        assert_eq!(split(""), (MountFlags::empty(), None));
-        assert_eq!(split("defaults,_netdev,x-initrd.mount"), (MountFlags::empty(), None));
-        assert_eq!(split("noatime,nodev").0, MountFlags::NOATIME | MountFlags::NODEV);
-        assert_eq!(split("ro,noexec,rw").0, MountFlags::NOEXEC);
-        let gfs2 = |options| super::split("gfs2", options).1.unwrap().into_string().unwrap();
-        assert_eq!(gfs2("noatime"), "lockproto=lock_dlm,errors=panic");
-        assert_eq!(gfs2("acl,lockproto=lock_nolock"), "acl,lockproto=lock_nolock");
-        assert_eq!(gfs2("x-lockproto=none"), "lockproto=lock_dlm,errors=panic", "x- options are for tools only");
-        assert_eq!(data("acl,,noatime,errors=panic,locktable=c:n"), Some("acl,errors=panic,locktable=c:n".into()));
+    fn a_gfs2_gets_the_dlm_and_the_panic() {
+        let gfs2 = |options| Options::parse(&with_defaults("gfs2", options)).data().unwrap();
+        assert_eq!(gfs2("noatime"), c"lockproto=lock_dlm,errors=panic");
+        assert_eq!(gfs2("acl,lockproto=lock_nolock"), c"acl,lockproto=lock_nolock");
+        assert_eq!(gfs2("x-lockproto=none"), c"lockproto=lock_dlm,errors=panic", "x- options are for tools only");
+        assert_eq!(gfs2("comment=\"a"), c"lockproto=lock_dlm,errors=panic", "an open quote hides nothing");
+        assert_eq!(with_defaults("ext4", "noatime"), "noatime");
     }
 
     #[test]

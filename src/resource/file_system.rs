@@ -28,6 +28,12 @@ const BTRFS_DEVICE_BYTES_AT: usize = 0xd1;
 /// The first lines of the kernel name the cause of a failed mount, and later ones its consequences.
 const KERNEL_LINES_MAX: usize = 4;
 
+/// The types that a mount without `type` can have.
+pub fn detected_types() -> impl Iterator<Item = &'static str> {
+    // The usual one comes first.
+    MAGIC.iter().rev().map(|(kind, ..)| *kind)
+}
+
 /// The type to mount: the configured one, or else the one that the superblock shows.
 pub fn identify<'a>(device: &File, name: &str, configured: &'a str, cx: &Context<'_>) -> Result<&'a str, Fault> {
     let mut head = [0; HEAD_BYTES];

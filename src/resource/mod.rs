@@ -32,6 +32,7 @@ pub mod unit;
 mod users;
 
 pub use device::{is_on_data_disks, touches_disk};
+pub use file_system::detected_types;
 
 use rustix::fs::Mode;
 use rustix::net::RecvFlags;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use rustix::fs::{AtFlags, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
+use rustix::mount::MountFlags;
 use rustix::process::Signal;
 
 use super::context::{Context, Resource};
@@ -18,6 +19,7 @@ use super::task::DiskWork;
 use super::{device, file_system, guard, lvm, mount_point, parts, users};
 use crate::base::service::{Fault, Operation, Outcome};
 use crate::drv::disk::sg::SgDisk;
+use crate::drv::mount::options::Options;
 use crate::drv::mount::{self, MountTable};
 use crate::drv::os::kmsg::Kmsg;
 use crate::drv::sys;
@@ -144,7 +146,7 @@ impl Mount<'_> {
     }
 
     fn is_writable(&self) -> bool {
-        !self.options.split(',').any(|option| option == "ro")
+        !Options::parse(self.options).flags.contains(MountFlags::RDONLY)
     }
 
     /// Rule S12: what the device and its superblock say against a mount.
@@ -193,7 +195,9 @@ impl Mount<'_> {
     fn mount_again(&self, path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
         self.require_place(path, cx)?;
         let file = File::open(path).map_err(|error| cx.cannot("open", self.device, error))?;
-        self.mount(path, file_system::identify(&file, self.device, self.file_system, cx)?, cx)
+        self.mount(path, file_system::identify(&file, self.device, self.file_system, cx)?, cx)?;
+        let (_, root) = self.in_place(cx)?.ok_or(Fault::NotRunning)?;
+        self.finish(&root, cx)
     }
 
     /// The device, once udev has made and closed it. Fails if a program has it open for writing.
@@ -226,10 +230,12 @@ impl Mount<'_> {
     fn mount(&self, path: &Path, kind: &str, cx: &Context<'_>) -> Result<(), Fault> {
         let directory = self.create_directory(cx)?;
         let target = mount_point::path_of(&directory);
-        let (flags, data) = mount::split(kind, self.options);
+        let options = mount::with_defaults(kind, self.options);
+        let options = Options::parse(&options);
+        let data = options.data();
         let source = device::mount_name(path);
         let log = Kmsg::open();
-        let Err(errno) = rustix::mount::mount(&source, target.as_str(), kind, flags, data.as_deref()) else {
+        let Err(errno) = rustix::mount::mount(&source, target.as_str(), kind, options.flags, data.as_deref()) else {
             return Ok(());
         };
         if let Ok(mut log) = log {
@@ -285,6 +291,17 @@ impl Mount<'_> {
             mmp.require_unused(path, cx)?;
         }
         result
+    }
+
+    /// Does what mount(8) does after the system call.
+    fn finish(&self, root: &OwnedFd, cx: &Context<'_>) -> Result<(), Fault> {
+        let options = Options::parse(self.options);
+        let propagated = options.propagate(&mount_point::path_of(root));
+        propagated.map_err(|errno| cx.cannot("set the propagation of", self.directory, errno.into()))?;
+        for (program, argument) in options.of_root {
+            cx.run(cx.command(program, &["--", argument, self.directory]))?;
+        }
+        Ok(())
     }
 
     /// Records the state of a mounted file system, with which later checks compare.
@@ -443,6 +460,7 @@ impl Resource for Mount<'_> {
         cx.remember(|memory| (memory.started, memory.error_count) = (true, None));
         let (mounted, root) = self.in_place(cx)?.ok_or(Fault::NotRunning)?;
         self.adopt(&mounted, &root, cx);
+        self.finish(&root, cx)?;
         let mut paths = self.remove.split('\0').filter(|path| !path.is_empty());
         paths.try_for_each(|path| Self::remove(&root, path).map_err(|error| cx.cannot("remove", path, error)))
     }

@@ -8,11 +8,12 @@ use crate::base::service::Fault;
 use crate::drv::disk::label::Label;
 use crate::drv::disk::place::Place;
 use crate::drv::disk::scan;
+use crate::drv::mount::trial::DEVICE_OPTIONS;
 
 /// The devices that these mount options name.
 pub fn in_options(options: &str) -> impl Iterator<Item = &str> {
     let pairs = options.split(',').filter_map(|option| option.split_once('='));
-    pairs.filter(|(key, _)| ["device", "journal_path", "logdev", "rtdev"].contains(key)).map(|(_, path)| path)
+    pairs.filter(|(key, _)| DEVICE_OPTIONS.contains(key)).map(|(_, path)| path)
 }
 
 /// The fenced devices that belong to the file system on this one, and how many it needs. `None` if it needs no other.

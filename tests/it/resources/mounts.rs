@@ -798,3 +798,22 @@ fn a_required_mount_that_is_under_way_excuses_only_a_probe() {
         rig.expect(Check, Failed(NotMounted));
     });
 }
+
+#[test]
+fn the_own_options_of_mount_have_their_effect() {
+    isolated(|| {
+        let (mut rig, _disk) = formatted("");
+        for (list, want) in [
+            ("defaults,nouser,auto,nofail,_netdev,x-a.b=c,X-d,comment=e,noowner,iversion", "rw,relatime private 0 755"),
+            ("users,exec,shared,ro,rw", "rw,nosuid,nodev,relatime shared 0 755"),
+            ("X-mount.owner=7,X-mount.mode=0700,user", "rw,nosuid,nodev,noexec,relatime private 7 700"),
+        ] {
+            let Kind::Mount { options, .. } = &mut rig.task.kind else { unreachable!() };
+            *options = text(list);
+            rig.expect(Start, Done);
+            rig.expect(Check, Done);
+            assert_eq!(sh("echo $(findmnt -no VFS-OPTIONS,PROPAGATION /run/www; stat -c '%u %a' /run/www)"), want);
+            rig.expect(Stop, Done);
+        }
+    });
+}
