@@ -43,6 +43,8 @@ pub struct Task {
     pub mounts: Vec<[String<PATH_BYTES_MAX>; 2], RESOURCES_MAX>,
     /// The directories of all earlier resources that mount or require a file system; for a mount unit, its name.
     pub earlier_mount_points: Vec<String<PATH_BYTES_MAX>, RESOURCES_MAX>,
+    /// The timers and path units of the service.
+    pub triggers: Vec<String<PATH_BYTES_MAX>, RESOURCES_MAX>,
     /// The service requires a mount that it does not make itself.
     pub requires_a_mount: bool,
     /// The system has not had its time to mount the shared file systems yet.
@@ -118,6 +120,8 @@ pub struct Memory {
     pub stopped_by_damage: bool,
     /// The unit is active and should have a daemon. None is found, but nothing proves that one has died.
     pub lacks_daemon: bool,
+    /// The unit is the job of a timer or path unit of its service, so it need not be active.
+    pub is_job: bool,
     /// The daemon has been started, and the start waits for it to pass its `check`.
     pub awaits_check: bool,
     /// The `stop` of a script has run since its last start.

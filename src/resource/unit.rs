@@ -1,5 +1,9 @@
 //! A systemd unit. A drop-in lets it start only while a file exists that the owner of its service creates (rule V4).
 
+mod jobs;
+
+pub use jobs::trigger_of;
+
 use std::fmt::Write;
 use std::path::Path;
 use std::{fs, io};
@@ -99,7 +103,7 @@ pub(super) fn what_is_mounted_by(unit: &str) -> Option<(String, String)> {
 /// with `noauto` are pulled in by `RequiresMountsFor=`, before the assertion of the daemon's own unit is tested.
 pub fn guarded_by(kind: &Kind) -> Vec<String> {
     let directory = match kind {
-        Kind::Unit(name) => return vec![name.to_string()],
+        Kind::Unit(name) => return [name.to_string()].into_iter().chain(jobs::namesake(name)).collect(),
         Kind::Mount { directory, .. } => Some(directory.as_str()),
         _ => kind.file_system_parameter("directory"),
     };
@@ -188,9 +192,9 @@ impl Properties {
         vital.filter_map(|line| Some(line.split_once("={ path=")?.1.split_once(" ;")?.0))
     }
 
-    /// The units with `PartOf=` this one. systemctl quotes a name that has a backslash.
-    fn parts(&self) -> impl Iterator<Item = String> {
-        self.get("ConsistsOf").split_ascii_whitespace().map(|name| name.trim_matches('"').replace(r"\\", r"\"))
+    /// The units that a property lists. systemctl quotes a name that has a backslash.
+    fn units(&self, property: &str) -> impl Iterator<Item = String> {
+        self.get(property).split_ascii_whitespace().map(|name| name.trim_matches('"').replace(r"\\", r"\"))
     }
 }
 
@@ -240,10 +244,17 @@ impl Unit<'_> {
 
     /// Removes the drop-in.
     pub fn unguard(&self) -> io::Result<()> {
-        match fs::remove_file(format!("{DROP_INS}/{}.d/{DROP_IN}", self.0)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            removed => removed,
+        remove_if_there(&format!("{DROP_INS}/{}.d/{DROP_IN}", self.0))
+    }
+
+    /// Lets the unit start on this node.
+    fn permit(&self) -> io::Result<()> {
+        fs::create_dir_all(OWNED)?;
+        // A write would follow the link.
+        if self.is_permitted_by_trigger() {
+            fs::remove_file(self.own_file())?;
         }
+        fs::write(self.own_file(), "")
     }
 
     fn own_file(&self) -> String {
@@ -389,15 +400,29 @@ impl Unit<'_> {
         Ok(unit)
     }
 
-    /// Visits this unit, its parts and their parts, each once. A target has all of its processes there.
-    fn with_parts(&self, mut visit: impl FnMut(&Unit<'_>) -> Result<Properties, Fault>) -> Result<(), Fault> {
+    /// Visits this unit, the units with `PartOf=` it, its jobs, and theirs, each once. A target has all of its
+    /// processes in its parts.
+    fn with_parts(
+        &self,
+        cx: &Context<'_>,
+        mut visit: impl FnMut(&Unit<'_>) -> Result<Properties, Fault>,
+    ) -> Result<(), Fault> {
         let (mut names, mut next) = (vec![self.0.to_owned()], 0);
         while let Some(name) = names.get(next) {
-            let parts: Vec<String> = visit(&Unit(name))?.parts().filter(|part| !names.contains(part)).collect();
+            let shown = visit(&Unit(name))?;
+            let parts = shown.units("ConsistsOf").chain(Unit(name).job(cx)?);
+            let parts: Vec<String> = parts.filter(|part| !names.contains(part)).collect();
             names.extend(parts);
             next += 1;
         }
         Ok(())
+    }
+}
+
+fn remove_if_there(path: &str) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
     }
 }
 
@@ -413,7 +438,7 @@ impl Resource for Unit<'_> {
         let mut is_running = unit.is_running(cx)?;
         if !is_running && cx.memory().active {
             // A probe also ends a stop that has failed, so it needs the same proof.
-            self.with_parts(|part| {
+            self.with_parts(cx, |part| {
                 let shown = part.show(cx)?;
                 is_running |= shown.is_running(cx)?;
                 part.require_clean_stop(&shown, cx).map(|()| shown)
@@ -445,8 +470,10 @@ impl Resource for Unit<'_> {
     }
 
     fn start(&self, cx: &Context<'_>) -> Result<(), Fault> {
-        let owned = fs::create_dir_all(OWNED).and_then(|()| fs::write(self.own_file(), ""));
-        owned.map_err(|error| cx.cannot("write in", OWNED, error))?;
+        if self.is_job(cx)? {
+            return self.permit_as_job().map_err(|error| cx.cannot("write in", OWNED, error));
+        }
+        self.permit().and_then(|()| self.permit_namesake()).map_err(|error| cx.cannot("write in", OWNED, error))?;
         let was_active = cx.memory().active;
         // A start that is killed may have started anything.
         cx.remember(|memory| (memory.active, memory.stop_interrupted) = (true, false));
@@ -465,7 +492,7 @@ impl Resource for Unit<'_> {
     }
 
     fn check(&self, cx: &Context<'_>) -> Result<(), Fault> {
-        if self.is_unchanged() {
+        if self.is_unchanged() || self.is_job(cx)? {
             return Ok(());
         }
         let unit = self.show_after_job(cx)?;
@@ -494,13 +521,12 @@ impl Resource for Unit<'_> {
             return Ok(());
         }
         // From here on a start job fails, also one that has outlived its systemctl.
-        match fs::remove_file(self.own_file()) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(cx.cannot("write in", OWNED, error)),
-            _ => {}
+        if !self.is_permitted_by_trigger() {
+            remove_if_there(&self.own_file()).map_err(|error| cx.cannot("write in", OWNED, error))?;
         }
         if cx.memory().stop_interrupted {
             // The daemon has had its time, and systemd may be willing to wait much longer.
-            self.with_parts(|part| {
+            self.with_parts(cx, |part| {
                 let shown = part.show(cx)?;
                 let cgroup = shown.cgroup(cx)?.filter(|_| shown.get("ActiveState") == "deactivating");
                 cgroup.map_or(Ok(()), |cgroup| cgroup.kill(cx)).map(|()| shown)
@@ -509,7 +535,7 @@ impl Resource for Unit<'_> {
         cx.remember(|memory| memory.stop_interrupted = true);
         // systemctl does not wait for the parts. One that has failed does not keep the others from being stopped.
         let mut clean = Ok(());
-        self.with_parts(|part| {
+        self.with_parts(cx, |part| {
             let shown = part.stop_processes(cx)?;
             clean = clean.and(part.require_clean_stop(&shown, cx));
             Ok(shown)

@@ -260,6 +260,7 @@ impl Resources {
                 dependent: earlier().any(|kind| !kind.is_endpoint() && !matches!(kind, Kind::Requires(_))),
                 mounts: mounts.collect(),
                 earlier_mount_points: earlier().filter_map(|kind| kind.mount_point()?.try_into().ok()).collect(),
+                triggers: service.kinds().filter_map(unit::trigger_of).collect(),
                 requires_a_mount: earlier().any(|kind| matches!(kind, Kind::Requires(Required::Mount { .. }))),
                 mounts_are_under_way: self.mounts_are_under_way,
                 memory: runner.memories[job.resource],

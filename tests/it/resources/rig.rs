@@ -156,6 +156,7 @@ impl Rig {
             dependent: false,
             mounts: Default::default(),
             earlier_mount_points: Default::default(),
+            triggers: Default::default(),
             requires_a_mount: false,
             mounts_are_under_way: false,
             memory: Memory::default(),

@@ -14,7 +14,7 @@ use quorate::cluster::services::Supervised;
 use quorate::cluster::services::spec::ServiceSpec;
 use quorate::config::Cluster;
 use quorate::config::service::{CheckCommand, Kind, Required, Services};
-use quorate::resource::unit::Unit;
+use quorate::resource::unit::{Unit, guarded_by};
 
 use super::agent::{configure, resource, service};
 use super::rig::{Background, Rig, exists, isolated, own_cgroup, read, script, sh, text};
@@ -513,4 +513,76 @@ fn systemd_cannot_mount_the_file_system_of_a_service() {
 /// Guards that are never given a turn, and so start no keeper.
 fn no_guards() -> Guards {
     Guards::new("/nonexistent/socket".as_ref(), "/nonexistent/records".into(), true)
+}
+
+/// The timer dump.timer and its job, as resources of one service.
+fn timer_and_job(job: &str) -> [Rig; 2] {
+    web();
+    sh(&format!("cd /run; echo inactive | tee dump.timer.state {job}.state; echo Triggers={job} >dump.timer.more"));
+    sh(&format!("echo Type=oneshot >/run/{job}.more"));
+    ["dump.timer", job].map(|name| {
+        let mut rig = Rig::new(Kind::Unit(text(name)));
+        rig.task.triggers.push(text("dump.timer")).unwrap();
+        guarded_by(&rig.task.kind).iter().for_each(|unit| Unit(unit).guard().unwrap());
+        rig
+    })
+}
+
+/// Asks for a start, as the timer would.
+fn starts(unit: &str) -> bool {
+    sh(&format!("systemctl - start - -- {unit} && echo started || true")) == "started"
+}
+
+#[test]
+fn the_job_of_a_timer_runs_only_with_it_and_need_not_be_active() {
+    isolated(|| {
+        let [timer, job] = timer_and_job("dump.service");
+        assert!(!starts("dump.service"));
+        timer.expect(Start, Done);
+        job.expect(Start, Done);
+        assert_eq!(read("/run/dump.service.state"), "inactive", "only the timer starts it");
+        for state in ["inactive", "failed", "activating"] {
+            sh(&format!("echo {state} >/run/dump.service.state"));
+            job.expect(Check, Done);
+        }
+
+        // The job is taken off the list of resources.
+        job.expect(Stop, Done);
+        assert!(starts("dump.service"));
+        let process = process_of("dump.service", "INT");
+        timer.expect(Stop, Done);
+        assert!(has_ended(&process));
+        assert_eq!(read("/run/dump.service.state"), "inactive");
+        assert!(!starts("dump.service"));
+    });
+}
+
+#[test]
+fn a_job_may_have_another_name_and_come_before_its_timer() {
+    isolated(|| {
+        let [timer, job] = timer_and_job("backup.service");
+        job.expect(Start, Done);
+        timer.expect(Start, Done);
+        job.expect(Check, Done);
+        assert!(starts("backup.service"));
+        timer.expect(Stop, Done);
+        job.expect(Stop, Done);
+        assert!(!starts("backup.service"));
+    });
+}
+
+#[test]
+fn a_daemon_is_no_job_even_if_a_timer_starts_it() {
+    isolated(|| {
+        let [timer, daemon] = timer_and_job("dump.service");
+        sh("echo Type=notify >/run/dump.service.more");
+        timer.expect(Start, Done);
+        daemon.expect(Start, Done);
+        timer.expect(Stop, Done);
+        assert_eq!(read("/run/dump.service.state"), "active");
+        sh("echo failed >/run/dump.service.state");
+        daemon.expect(Check, Failed(NotRunning));
+        daemon.expect(Stop, Done);
+        assert!(!starts("dump.service"));
+    });
 }
