@@ -250,7 +250,8 @@ impl Node {
     /// Proposes the next view of this term. The arguments are those of `rules::next_view::build`.
     fn propose(&mut self, members: NodeSet, votes: Votes, joint: bool, step: &mut Step<'_>) {
         let base = self.state.proposer.leading().and_then(Leading::base).copied();
-        let directives = services::next_directives(&self.cx, &self.services, base.as_ref());
+        let next = self.state.configs.staged().filter(|_| joint);
+        let directives = services::next_directives(&self.cx, &self.services, base.as_ref(), next);
         let Some(view) = next_view::build(&self.cx, &self.state, members, votes, joint, directives) else {
             return self.step_down(step);
         };

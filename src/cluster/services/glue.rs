@@ -1,13 +1,13 @@
 //! Connects the services with the rest of the core, and has the lease under which a node keeps them.
 
-use super::{Context, Effects, Overview, ServiceRefused, Services};
+use super::{Context, Effects, Overview, ServiceRefused, Services, renames};
 use crate::base::directives::{ServiceRequest, Verb};
 use crate::base::guards::Guarding;
 use crate::base::service::Operation;
 use crate::base::{Directives, NodeId, NodeSet, ServiceId, View};
 use crate::cluster::cx::Cx;
 use crate::cluster::event::Grade;
-use crate::cluster::event::{Action, Op, SelfFence};
+use crate::cluster::event::{Action, Op, SelfFence, Settings};
 use crate::cluster::requests::Impediment;
 use crate::cluster::rules::{flags, prospects, quorum};
 use crate::cluster::state::State;
@@ -130,10 +130,11 @@ pub fn reported(
     }
 }
 
-/// The directives of the successor of `base`.
-pub fn next_directives(cx: &Cx, services: &Services, base: Option<&View>) -> Directives {
+/// The directives of the successor of `base`. `next`: the configuration to which that view switches, if any.
+pub fn next_directives(cx: &Cx, services: &Services, base: Option<&View>, next: Option<&Settings>) -> Directives {
     let base = base.filter(|_| !cx.settings.services.is_empty());
-    base.map_or(Directives::NONE, |base| services.amended(base.id).unwrap_or(base.directives))
+    let directives = base.map_or(Directives::NONE, |base| services.amended(base.id).unwrap_or(base.directives));
+    next.map_or(directives, |next| renames::carry_stops(&directives, &cx.settings.services, &next.services))
 }
 
 /// Until when this node may answer on the addresses and ports of its services (rule V5).

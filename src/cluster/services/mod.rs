@@ -30,6 +30,7 @@ mod overview;
 pub(super) mod placement;
 mod planner;
 mod probes;
+mod renames;
 mod rules;
 pub mod spec;
 mod supervisor;

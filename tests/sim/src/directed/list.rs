@@ -286,6 +286,7 @@ macro_rules! each_directed_scenario {
             v5_address_is_withdrawn_before_the_takeover,
             v5_late_list_of_keys_renews_no_lease,
             v6_stop_outlives_all_nodes_that_knew_of_it,
+            v6_stop_outlives_a_rename,
             v6_freeze_halts_an_older_start,
             v6_frozen_service_is_left_alone,
             v6_stop_without_quorum_holds,
