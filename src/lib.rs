@@ -18,13 +18,16 @@
 //! | L3 | `api` | all that a program may rely on: exit codes, the agent's socket, typed replies |
 //! | L4 | `ui` | consoles, queries, and the text and JSON that answer them |
 //! | L4 | `resource` | operations on the resources of services |
-//! | L5 | `cli` | the commands |
+//! | L5 | `admin` | the operations of an administrator: setup, changes, restarts |
+//! | L5 | `cli` | the commands: their arguments and their output |
 //! | L5 | `agent` | the agent, which connects `cluster` to `drv` |
 //!
 //! L0 to L2 are `no_std`, do not allocate, and read no clock. The library also builds without its default feature,
 //! which checks this.
 #![cfg_attr(not(feature = "agent"), no_std)]
 
+#[cfg(feature = "agent")]
+pub mod admin;
 #[cfg(feature = "agent")]
 pub mod agent;
 #[cfg(feature = "agent")]

@@ -25,6 +25,7 @@ pub mod help;
 mod manage;
 pub(crate) mod mount;
 mod nouns;
+mod operations;
 pub(crate) mod remote;
 mod report;
 pub mod rhcs;
@@ -75,6 +76,7 @@ fn commands() -> impl Iterator<Item = &'static str> {
 
 /// Parses the command line and runs the command. `agent` runs the agent, which is a layer above this one.
 pub fn main(agent: impl FnOnce(AgentCommand) -> ExitCode) -> ExitCode {
+    crate::admin::voice::set(&term::Terminal);
     let code = run(agent);
     let Some(error) = term::lost_output() else { return code };
     eprintln!("quorate: cannot write to standard output: {error}");

@@ -11,15 +11,13 @@ use super::control::show::{
     ReservationCommand, ViewCommand, VotesCommand,
 };
 use super::disk::check_disk::CheckDiskCommand;
-use super::manage::cluster::{DestroyCluster, StartCluster, StopCluster};
-use super::manage::disk::{AddDisk, RemoveDisk};
-use super::manage::fs_check::CheckFileSystem;
-use super::manage::fs_create::CreateFileSystem;
-use super::manage::fs_grow::GrowFileSystem;
-use super::manage::node::{AddNode, RemoveNode};
-use super::manage::restart::{RebootCluster, RestartCluster, UpgradeCluster};
-use super::manage::secret::NewSecret;
 use super::mount::{MountCommand, UmountCommand};
+use super::operations::cluster::{
+    DestroyCluster, NewSecret, RebootCluster, RestartCluster, StartCluster, StopCluster, UpgradeCluster,
+};
+use super::operations::disk::{AddDisk, RemoveDisk};
+use super::operations::fs::{CheckFileSystem, CreateFileSystem, GrowFileSystem};
+use super::operations::node::{AddNode, RemoveNode};
 use crate::api::Exit;
 
 /// Defines a noun with its verbs.

@@ -6,17 +6,16 @@
 //! A login may print anything before and after a command. So a remote command prints a *mark* at both ends of its
 //! outputs, and only the text between the marks counts.
 
-use std::io::IsTerminal;
 use std::os::unix::fs::DirBuilderExt;
 use std::time::Duration;
 
-use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use smol::block_on;
 use smol::future::{FutureExt, pending, poll_once, yield_now};
 use smol::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use smol::process::{Child, ChildStderr, ChildStdout, Command, Stdio};
 
 use super::tasks::within;
+use crate::admin::voice;
 
 /// Ends a command that prints without end. Of standard error only the end is kept.
 const OUTPUT_BYTES_MAX: usize = 16 << 20;
@@ -138,7 +137,7 @@ impl Machine {
     /// Opens the shared connection, also after a reboot. Returns whether the user is root.
     pub async fn log_in(&self) -> Result<bool, NoAccess> {
         let Some(link) = &self.link else { return Ok(true) };
-        let batch = if std::io::stdin().is_terminal() { "-oBatchMode=no" } else { "-oBatchMode=yes" };
+        let batch = if voice::get().can_ask() { "-oBatchMode=no" } else { "-oBatchMode=yes" };
         let missing = |why| format!("Cannot log in to {} ({why}). Run `apt install openssh-client` here.", link.host);
         let dialogue = link.start(&[batch, "-oControlMaster=auto", "-oControlPersist=900"], "", "id -u");
         let dialogue = dialogue.map_err(missing).map_err(NoAccess::Refused)?;
@@ -161,7 +160,7 @@ impl Machine {
         let mut tried = self.run(&comparison, 60).await;
         for _ in 0..3 {
             if tried.as_ref().is_err_and(|why| why.contains("password"))
-                && let Some(password) = ask_password(self.name())
+                && let Some(password) = voice::get().ask_password(&format!("Password for sudo on {}: ", self.name()))
             {
                 self.sudo = Sudo::Password(password);
                 tried = self.run(&comparison, 60).await;
@@ -294,21 +293,6 @@ fn login_failure(host: &str, why: &str) -> NoAccess {
         return NoAccess::Refused(text);
     }
     NoAccess::Absent(text)
-}
-
-/// Reads a password without echo. Returns `None` without a terminal.
-fn ask_password(host: &str) -> Option<String> {
-    let input = std::io::stdin();
-    let saved = tcgetattr(&input).ok()?;
-    let mut hidden = saved.clone();
-    hidden.local_modes.remove(LocalModes::ECHO);
-    tcsetattr(&input, OptionalActions::Flush, &hidden).ok()?;
-    eprint!("Password for sudo on {host}: ");
-    let mut line = String::new();
-    let read = input.read_line(&mut line);
-    let _ = tcsetattr(&input, OptionalActions::Now, &saved);
-    eprint!("\n");
-    read.ok().map(|_| line.trim_end_matches('\n').into())
 }
 
 /// A running command. Dropping it kills the local process, without waiting for it; a remote command then sees the end

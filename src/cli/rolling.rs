@@ -10,7 +10,7 @@ use smol::block_on;
 use super::remote::{Machine, quote};
 use super::setup::lock::as_step;
 use super::setup::report::Report;
-use super::term::Wait;
+use crate::admin::wait::Wait;
 use crate::api::report::{Health, NodeState, Nodes, Reason, Service, Services, Status};
 use crate::api::{Exit, Failure};
 use crate::base::sort_short;

@@ -1,22 +1,17 @@
-//! The terminal: paragraphs within 80 columns, errors, the confirmation of a change, and the progress of a wait.
+//! The terminal: paragraphs within 80 columns, errors, questions, and the confirmation of a change.
 
-use std::fmt::{self, Display, Write as _};
+use std::fmt::{self, Display};
 use std::io::{self, IsTerminal, Write as _};
 use std::sync::OnceLock;
-use std::time::{Duration, Instant};
 
-use serde::de::DeserializeOwned;
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
-use crate::api::{Client, Exit, Failure, Reply, State};
+use crate::admin::voice::{Voice, wrapped};
+use crate::api::{Exit, Failure};
 use crate::ui::printable::Printable;
-use crate::ui::wrap::Wrap;
 
 /// The question before every change.
 pub const CONFIRMATION: &str = "Type `yes` to continue: ";
-/// Interval between polls of the progress.
-const POLL: Duration = Duration::from_millis(200);
-/// Interval between progress lines.
-const REPORT: Duration = Duration::from_secs(5);
 
 /// The first error of standard output.
 static LOST: OnceLock<io::Error> = OnceLock::new();
@@ -44,14 +39,6 @@ pub(super) fn put_error(text: fmt::Arguments<'_>) {
 /// Why some of the output did not arrive, on a full disk for example.
 pub(super) fn lost_output() -> Option<&'static io::Error> {
     LOST.get()
-}
-
-/// Word-wraps the text and appends a newline.
-pub fn wrapped(text: impl Display) -> String {
-    let mut lines = String::new();
-    // Writing to a String cannot fail.
-    let _ = writeln!(Wrap::new(&mut lines, 4), "{text}");
-    lines
 }
 
 /// Writes a paragraph to standard output.
@@ -95,46 +82,41 @@ pub fn prompt(question: &str) -> String {
     read.map(|_| line.trim().into()).unwrap_or_default()
 }
 
-/// A bounded wait that reports every few seconds what it waits for.
-#[derive(Clone)]
-pub struct Wait<'a> {
-    tool: &'a str,
-    until: Option<Instant>,
-    reported: Instant,
-}
+/// The standard streams, for the operations of `admin`.
+pub(super) struct Terminal;
 
-impl Wait<'_> {
-    pub fn new(tool: &str, timeout_s: u64) -> Wait<'_> {
-        let now = Instant::now();
-        Wait { tool, until: now.checked_add(Duration::from_secs(timeout_s)), reported: now }
+impl Voice for Terminal {
+    fn put(&self, text: &str) {
+        print!("{text}");
     }
 
-    /// Repeats a query until it is `Done`. Fails with exit code 1 if it has `Failed`, and with 7 at the timeout.
-    pub fn until_done<T: DeserializeOwned, Q: Display>(
-        &mut self,
-        agent: Client<'_>,
-        query: impl Fn() -> Q,
-    ) -> Result<Reply<T>, Failure> {
-        loop {
-            let reply = agent.poll(query())?;
-            match reply.state {
-                State::Done => return Ok(reply),
-                State::Waiting => self.pause(reply.text.trim_end())?,
-                State::Failed => return Err((Exit::No, format!("Not done: {}", reply.text.trim_end()))),
-            }
-        }
+    fn put_error(&self, text: &str) {
+        eprint!("{text}");
     }
 
-    /// Sleeps until the next poll. Fails with exit code 7 at the timeout.
-    pub fn pause(&mut self, reason: &str) -> Result<(), Failure> {
-        if self.until.is_some_and(|until| Instant::now() >= until) {
-            return Err((Exit::Timeout, format!("timed out: {reason}")));
-        }
-        if self.reported.elapsed() >= REPORT {
-            self.reported = Instant::now();
-            print_error(format_args!("{}: {reason}", self.tool));
-        }
-        std::thread::sleep(POLL);
-        Ok(())
+    fn can_ask(&self) -> bool {
+        io::stdin().is_terminal()
+    }
+
+    fn ask(&self, question: &str) -> String {
+        prompt(question)
+    }
+
+    fn ask_password(&self, question: &str) -> Option<String> {
+        let input = io::stdin();
+        let saved = tcgetattr(&input).ok()?;
+        let mut hidden = saved.clone();
+        hidden.local_modes.remove(LocalModes::ECHO);
+        tcsetattr(&input, OptionalActions::Flush, &hidden).ok()?;
+        eprint!("{question}");
+        let mut line = String::new();
+        let read = input.read_line(&mut line);
+        let _ = tcsetattr(&input, OptionalActions::Now, &saved);
+        eprint!("\n");
+        read.ok().map(|_| line.trim_end_matches('\n').into())
+    }
+
+    fn confirm(&self) -> Result<(), Failure> {
+        confirm()
     }
 }

@@ -20,7 +20,13 @@ use std::time::{Duration, Instant};
 use argh::{ArgsInfo, FromArgs};
 use serde_json::{Value, json};
 
-use super::term::{finish, wrapped};
+use self::dialogue::{Answer, Dialogue, Stopped};
+use self::examiner::Examiner;
+use self::report::Tally;
+use self::site::{AGENT, DIRECTORY, Site};
+use self::state::{Entry, State};
+use super::term::finish;
+use crate::admin::voice::wrapped;
 use crate::api::report::{Health, Nodes, Status};
 use crate::api::{Exit, Failure};
 use crate::base::nearest::{Meant, nearest};
@@ -28,11 +34,6 @@ use crate::drv::os::{clock, lock_file};
 use crate::trial::Trial;
 use crate::trial::call::{Note, Outcome, Task, note};
 use crate::trial::verdict::{Observed, Verdict, judge};
-use dialogue::{Answer, Dialogue, Stopped};
-use examiner::Examiner;
-use report::Tally;
-use site::{AGENT, DIRECTORY, Site};
-use state::{Entry, State};
 
 const LOCK: &str = "/run/quorate/cluster-test.lock";
 const NOT_IN_STRENGTH: &str = "the cluster is not in full strength";

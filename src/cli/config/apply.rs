@@ -4,22 +4,19 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use argh::{ArgsInfo, FromArgs};
-
 use super::difference::Changes;
 use super::file::Loaded;
 use super::load::{load_and_warn, warn_of_mistakes};
 use super::preview::{affected, missing_resources, preview};
 use super::services::approvals;
 use super::{disks, file, running, take_back, trial, version};
+use crate::admin::voice::{self, remark, say};
+use crate::admin::wait::{DONE_WITHIN_S, Wait, await_disks};
 use crate::api::reply::Activation;
 use crate::api::report::{ConfigStatus, Outdated, Services, Status};
 use crate::api::{Client, Exit, Failure, Reply, State, socket};
 use crate::base::ConfigStamp;
-use crate::cli::control::service::DONE_WITHIN_S;
-use crate::cli::control::wait::await_disks;
 use crate::cli::setup::SOURCE;
-use crate::cli::term::{Wait, confirm, print_error, print_text};
 use crate::cluster::Settings;
 use crate::config::Cluster;
 use crate::config::change::{self, allowed};
@@ -41,41 +38,16 @@ pub fn is_made_by_setup() -> bool {
     Path::new("/etc/quorate/by-setup").exists()
 }
 
-/// Switch the running cluster to a configuration.
-#[derive(FromArgs, ArgsInfo, Debug)]
-#[argh(
-    subcommand,
-    name = "apply",
-    error_code(1, "not confirmed; active, but its heuristics or services fail; --dry-run: it needs an outage"),
-    error_code(5, "the configuration is refused, or not possible in a running cluster"),
-    error_code(7, "timed out")
-)]
-pub(super) struct Apply {
-    /// the configuration, as TOML or compiled
-    #[argh(positional)]
-    file: PathBuf,
-    /// only show what would change
-    #[argh(switch)]
-    dry_run: bool,
-    /// apply it even if a running service is known not to start again, a heuristic would cause a loss of quorum, or a
-    /// data disk seems wrong; keep it even if a service cannot be stopped
-    #[argh(switch)]
-    force: bool,
-    /// on a cluster created by `setup`: change the running cluster only, and not what its nodes boot with
-    #[argh(switch)]
-    running_only: bool,
-    /// a removed node whose machine you have switched off for good; can be repeated
-    #[argh(option, arg_name = "node")]
-    is_off: Vec<String>,
-    /// do not ask for confirmation
-    #[argh(switch, short = 'y')]
-    yes: bool,
-    /// seconds to wait until the configuration is active (default 60), and then for its services (default 300)
-    #[argh(option)]
-    timeout: Option<u64>,
-    /// the agent's socket, if several agents are running
-    #[argh(option)]
-    socket: Option<String>,
+/// The options of `quorate config apply`.
+pub struct Apply {
+    pub file: PathBuf,
+    pub dry_run: bool,
+    pub force: bool,
+    pub running_only: bool,
+    pub is_off: Vec<String>,
+    pub yes: bool,
+    pub timeout: Option<u64>,
+    pub socket: Option<String>,
 }
 
 impl Apply {
@@ -90,14 +62,14 @@ impl Apply {
         let blob = file::encode(path, cluster)?;
         let votes = Count(cluster.expected_votes() as usize, "vote");
         let nodes = Count(cluster.nodes.len(), "node");
-        print_text(format_args!("{}: version {}, {nodes}, {votes} expected", path.display(), cluster.version));
+        say(format_args!("{}: version {}, {nodes}, {votes} expected", path.display(), cluster.version));
         warn_of_mistakes(path, &loaded);
         let (mut services, mut lines, mut before) = (Vec::new(), String::new(), None);
         match running::fetch(agent, Some(cluster)) {
             Ok(running) => {
                 Changes::between(&running, cluster).print();
                 let present = if running.services.is_empty() { Services::default() } else { agent.report()? };
-                preview(&running, cluster, &present).iter().for_each(print_text);
+                preview(&running, cluster, &present).iter().for_each(say);
                 if !running.services.is_empty() {
                     self.refuse_losses(&missing_resources(&running, cluster, &present, &agent.report()?))?;
                     self.refuse_losses(lost_service(agent, &blob)?.as_slice())?;
@@ -120,7 +92,7 @@ impl Apply {
                 lines = approvals(&running, cluster);
                 self.check_removed(agent, &running, cluster)?;
                 if running.previous_key.is_some() && running.previous_key != cluster.previous_key {
-                    print_error(
+                    remark(
                         "Dropping the previous cluster secret locks out every node that boots from an image with that \
                          secret, including nodes that are off now. Give all nodes new images first.",
                     );
@@ -130,14 +102,12 @@ impl Apply {
                 }
                 before = Some((running, present));
             }
-            Err((Exit::Config, why)) if !self.dry_run => {
-                print_error(format_args!("Cannot show the differences: {why}"))
-            }
+            Err((Exit::Config, why)) if !self.dry_run => remark(format_args!("Cannot show the differences: {why}")),
             Err(failure) => return Err(failure),
         }
         if !self.yes {
-            print_text("The running cluster switches to this configuration, and no node restarts.");
-            confirm()?;
+            say("The running cluster switches to this configuration, and no node restarts.");
+            voice::get().confirm()?;
             // The question may have waited for a long time.
             self.refuse_losses(lost_service(agent, &blob)?.as_slice())?;
         }
@@ -146,7 +116,7 @@ impl Apply {
             && let Some(text) = &loaded.text
             && let Err((_, why)) = version::write_back(path, text, counted)
         {
-            print_error(format_args!("{why}. Write version = {counted} into it."));
+            remark(format_args!("{why}. Write version = {counted} into it."));
         }
         let removes_services = before
             .as_ref()
@@ -174,7 +144,7 @@ impl Apply {
             let Services { outdated, .. } = agent.report()?;
             let Some(Outdated { name, node, .. }) = outdated.iter().find(|old| !old.stuck) else {
                 for Outdated { name, node, .. } in outdated {
-                    print_error(format_args!("WARNING: {name} is STILL ACTIVE on {node}. See `quorate service list`."));
+                    remark(format_args!("WARNING: {name} is STILL ACTIVE on {node}. See `quorate service list`."));
                 }
                 return Ok(());
             };
@@ -192,7 +162,7 @@ impl Apply {
         names: &[String],
         text: Option<&str>,
     ) -> Result<Exit, Failure> {
-        print_error(format_args!("Taking the change of the services back, so that {list} can run again."));
+        remark(format_args!("Taking the change of the services back, so that {list} can run again."));
         send(agent, &file::encode(&self.file, restored)?, SocketQuery::ConfigApply(""))?;
         if let Some(text) = text {
             self.renumber(text, restored.version);
@@ -235,9 +205,9 @@ impl Apply {
     /// Ends a run whose contents are active already. An earlier run may have given up waiting for their effect.
     fn confirm_active(&self, agent: Client<'_>, loaded: &Loaded) -> Result<Exit, Failure> {
         let ConfigStatus { active, .. } = agent.report()?;
-        print_text("No differences from the running configuration.");
+        say("No differences from the running configuration.");
         if loaded.cluster.version != active.version && !version::is_missing(loaded) {
-            print_text(format_args!("Before you make an image of this file, write version = {}.", active.version));
+            say(format_args!("Before you make an image of this file, write version = {}.", active.version));
         }
         if self.dry_run {
             return Ok(Exit::Ok);
@@ -271,13 +241,13 @@ impl Apply {
         loop {
             let Reply { state, text, .. }: Reply = agent.poll(SocketQuery::ConfigStore)?;
             if state == State::Done {
-                text.lines().for_each(print_text);
+                text.lines().for_each(say);
                 return Ok(());
             }
             let why = format!("the configuration is active, but may not survive a power cut: {text}");
             // Setup installs it on each node next, and a broken disk must not keep it from that.
             if state == State::Failed && self.running_only {
-                print_error(format_args!("quorate config: {why}"));
+                remark(format_args!("quorate config: {why}"));
                 return Ok(());
             }
             wait.pause(&why)?;
@@ -292,14 +262,14 @@ impl Apply {
             if !self.dry_run {
                 return Err((Exit::Config, format!("{}: {why}", self.file.display())));
             }
-            print_text("A removed node must be switched off for good, and named with --is-off.");
+            say("A removed node must be switched off for good, and named with --is-off.");
         }
         warn_of_removed(running, next);
         Ok(())
     }
 
     fn refuse_losses(&self, losses: &[String]) -> Result<(), Failure> {
-        losses.iter().for_each(print_error);
+        losses.iter().for_each(remark);
         match losses.is_empty() || self.force {
             true => Ok(()),
             false => Err((Exit::Config, "nothing was changed. `config apply --force` does it anyway".into())),
@@ -312,10 +282,10 @@ impl Apply {
         let mut failure: Option<Failure> = None;
         for name in names {
             match wait.until_done(Client::new(self.socket.as_deref()), || SocketQuery::Settled(name)) {
-                Ok::<Reply, _>(reply) => print_text(reply.text.trim_end()),
+                Ok::<Reply, _>(reply) => say(reply.text.trim_end()),
                 // One service can hold up several others.
                 Err(new) if failure.as_ref() == Some(&new) => {}
-                Err(new) => print_error(&failure.insert(new).1),
+                Err(new) => remark(&failure.insert(new).1),
             }
         }
         let Some((exit, _)) = failure else { return Ok(Exit::Ok) };
@@ -338,7 +308,7 @@ impl Apply {
         loop {
             let Reply { state, text, value } =
                 Client::new(self.socket.as_deref()).poll::<Activation>(SocketQuery::IsActive(config))?;
-            text.lines().filter(|line| printed.lines().all(|old| old != *line)).for_each(print_text);
+            text.lines().filter(|line| printed.lines().all(|old| old != *line)).for_each(say);
             printed = text;
             match state {
                 State::Done => return Ok(Exit::Ok),
@@ -354,7 +324,7 @@ impl Apply {
             if let Some(ago_ms) = value.and_then(|progress| progress.lacking_ms_ago)
                 && hint_at.take_if(|at| now >= *at + Duration::from_millis(ago_ms)).is_some()
             {
-                print_error(format_args!(
+                remark(format_args!(
                     "They have probably refused it; `quorate config status` there shows why. Every node needs these \
                      lines in /etc/quorate/allowed:{approvals}"
                 ));
@@ -362,10 +332,10 @@ impl Apply {
             if now >= until {
                 let status: ConfigStatus = Client::new(self.socket.as_deref()).report()?;
                 if status.active.version == config.version {
-                    print_error("Gave up waiting. The configuration is active; the lines above say what is still due.");
+                    remark("Gave up waiting. The configuration is active; the lines above say what is still due.");
                     return Ok(Exit::Timeout);
                 }
-                print_error(
+                remark(
                     "Gave up waiting. The change stays pending until it can become active, or you apply another \
                      change. Until then, no node can begin to use a data disk that this change removes. `quorate \
                      config status` on each node shows what it waits for, or why it refuses.",
@@ -383,7 +353,7 @@ fn dry_run(running: &Cluster, next: &Cluster, approvals: &str) -> Result<Exit, F
         allowed(running, next, node.id).map_err(|why| (Exit::No, why.to_string()))?;
     }
     if !approvals.is_empty() {
-        print_text(format_args!("Every node needs these lines in /etc/quorate/allowed:{approvals}"));
+        say(format_args!("Every node needs these lines in /etc/quorate/allowed:{approvals}"));
     }
     Ok(Exit::Ok)
 }
@@ -429,7 +399,7 @@ fn warn_of_removed(running: &Cluster, next: &Cluster) {
     let removed: Vec<&str> = change::removed(running, next).map(|node| node.name.as_str()).collect();
     let removed = removed.join(", ");
     if !removed.is_empty() && next.qdisk.is_none() {
-        print_error(format_args!(
+        remark(format_args!(
             "Delete the images of {removed} before these machines start again: without a quorum disk, and without \
              contact with a member, they form a cluster with the old configuration."
         ));

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Write};
 
-use crate::cli::term::print_text;
+use crate::admin::voice::say;
 use crate::config::change::take_over;
 use crate::config::show::{Table, lines};
 use crate::config::{Cluster, show};
@@ -123,7 +123,7 @@ impl Changes {
 
     pub fn print(&self) {
         if self.is_empty() {
-            print_text("No differences from the running configuration.");
+            say("No differences from the running configuration.");
         }
         let headings = [
             "Differs from the running configuration:",
@@ -131,8 +131,8 @@ impl Changes {
         ];
         for (heading, lines) in headings.iter().zip([&self.now, &self.next_boot]).filter(|(_, lines)| !lines.is_empty())
         {
-            print_text(heading);
-            lines.iter().for_each(print_text);
+            say(heading);
+            lines.iter().for_each(say);
         }
     }
 

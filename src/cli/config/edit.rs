@@ -1,51 +1,12 @@
-//! `quorate config edit`: changes the text of a configuration for a program, and keeps its comments and its order.
-//!
-//! The program reads the text as JSON, changes that, and sends it back. docs/reference/status-json.md describes the
-//! objects.
+//! Changes the text of a configuration by way of its tables as JSON, and keeps its comments and its order.
 
-use argh::{ArgsInfo, FromArgs};
-use serde::Deserialize;
-use serde_json::{Map, Value as Json, json};
+use serde_json::{Map, Value as Json};
 use toml_edit::{ArrayOfTables, DocumentMut, InlineTable, Item, RawString, Table, Value};
 
-use crate::api::{Exit, Failure};
 use crate::base::sort_short;
-use crate::ui::render::SCHEMA;
 
 /// The member of a table in a list that holds its position in the original text. No key can have this name.
 const ORIGIN: &str = "#";
-
-/// For programs: show the text of a configuration as JSON, or change it. Standard input has one JSON object with the
-/// `text`, and optionally the `tables` that it is to have. No file is read or written, and the result is not checked.
-#[derive(FromArgs, ArgsInfo, Debug)]
-#[argh(subcommand, name = "edit")]
-pub(super) struct Edit {
-    /// print one JSON object; there is no other form
-    #[argh(switch)]
-    json: bool,
-}
-
-#[derive(Deserialize)]
-struct Request {
-    text: String,
-    tables: Option<Map<String, Json>>,
-}
-
-impl Edit {
-    pub(super) fn run(&self) -> Result<Exit, Failure> {
-        if !self.json {
-            let why = "edit is for programs, and needs --json. Change the file in an editor, and run `quorate setup`";
-            return Err((Exit::Usage, why.into()));
-        }
-        let input = std::io::read_to_string(std::io::stdin()).map_err(|error| error.to_string());
-        let request =
-            input.and_then(|input| serde_json::from_str::<Request>(&input).map_err(|error| error.to_string()));
-        let Request { text, tables } = request.map_err(|why| (Exit::Usage, format!("standard input: {why}")))?;
-        let (text, tables) = edit(&text, tables.as_ref()).map_err(|why| (Exit::Config, why))?;
-        println!("{}", json!({ "schema": SCHEMA, "kind": "config-edit", "text": text, "tables": tables }));
-        Ok(Exit::Ok)
-    }
-}
 
 /// Gives the text these tables, if any are given. Returns the new text and its tables. Fails if the text is not TOML.
 pub fn edit(text: &str, tables: Option<&Map<String, Json>>) -> Result<(String, Json), String> {
@@ -217,6 +178,8 @@ fn each_header(table: &mut Table, visit: &mut dyn FnMut(&mut Table)) {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     const TEXT: &str =

@@ -18,6 +18,8 @@ use crate::config::schema::text::{self, FINDINGS_MAX, Review, TEXT_BYTES_MAX, Te
 use crate::drv::os::clock;
 use crate::ui::messages::Count;
 
+/// The compiled configuration that a machine boots with.
+pub const INSTALLED: &str = "/etc/quorate/config";
 /// Only the owner may read the file, since it contains the cluster key.
 const MODE: u32 = 0o600;
 

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use super::file::{self, Loaded, load};
 use super::services::warnings;
+use crate::admin::voice::remark;
 use crate::api::Failure;
-use crate::cli::term::print_error;
 
 /// Reads a configuration, and warns if other users can read the file.
 pub fn load_and_warn(path: &Path) -> Result<Loaded, Failure> {
@@ -15,9 +15,7 @@ pub fn load_and_warn(path: &Path) -> Result<Loaded, Failure> {
 fn warn_if_open(path: &Path, loaded: &Loaded) {
     if loaded.open {
         let path = path.display();
-        print_error(format_args!(
-            "{path} contains the cluster secret and is accessible to other users; chmod 600 {path}"
-        ));
+        remark(format_args!("{path} contains the cluster secret and is accessible to other users; chmod 600 {path}"));
     }
 }
 
@@ -32,6 +30,6 @@ pub(super) fn load_for_use(path: &Path) -> Result<Loaded, Failure> {
 
 /// Warns about valid settings that are probably not meant.
 pub(super) fn warn_of_mistakes(path: &Path, loaded: &Loaded) {
-    file::listing(path, &[], &loaded.warnings).lines().for_each(print_error);
-    loaded.cluster.services.iter().for_each(|service| warnings(&service, &loaded.cluster).iter().for_each(print_error));
+    file::listing(path, &[], &loaded.warnings).lines().for_each(remark);
+    loaded.cluster.services.iter().for_each(|service| warnings(&service, &loaded.cluster).iter().for_each(remark));
 }

@@ -4,9 +4,11 @@
 //! its version did not increase.
 
 mod apply;
+mod apply_command;
 mod difference;
 mod disks;
 mod edit;
+mod edit_command;
 mod file;
 mod import;
 mod load;
@@ -42,15 +44,12 @@ pub use difference::differences;
 pub use edit::edit;
 pub(super) use edit::set_value;
 pub use file::{FileError, Loaded, load};
-pub(super) use file::{new_key, write};
+pub(super) use file::{INSTALLED, new_key, write};
 pub use import::{Given, Imported, import};
 pub(super) use load::load_and_warn;
 pub use preview::{missing_resources, preview};
 pub use services::warnings;
 pub use warnings::unfit_for_image;
-
-/// Path of the configuration in an image.
-pub(super) const INSTALLED: &str = "/etc/quorate/config";
 
 /// Write, check, compare and apply configurations.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -69,10 +68,10 @@ enum Subcommand {
     Show(Show),
     Diff(Diff),
     Import(Import),
-    Apply(apply::Apply),
+    Apply(apply_command::Apply),
     Status(Status),
     Password(password::Password),
-    Edit(edit::Edit),
+    Edit(edit_command::Edit),
 }
 
 impl ConfigCommand {

@@ -8,6 +8,7 @@ use crate::api::report::{CommittedView, Nodes};
 use crate::api::{Client, Exit, Failure};
 use crate::cli::config::running;
 use crate::cli::remote::{Machine, quote};
+use crate::cli::setup::hosts::login;
 use crate::cli::setup::{SOURCE, Source};
 use crate::cli::term::print_error;
 
@@ -32,7 +33,7 @@ impl Coordinator {
         }
         let coordinator = cluster.nodes.iter().find(|it| it.id.get() == id)?;
         print_error(format_args!("Asking the coordinator, {}.", coordinator.name));
-        match Machine::connect(&source.login(coordinator)) {
+        match Machine::connect(&login(&source, coordinator)) {
             Ok(machine) => Some(Coordinator(machine)),
             Err(why) => {
                 print_error(format_args!("{}", String::from(why)));

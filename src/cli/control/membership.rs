@@ -5,10 +5,11 @@ use std::time::Instant;
 
 use argh::{ArgsInfo, FromArgs};
 
+use crate::admin::wait::Wait;
 use crate::api::reply::Left;
 use crate::api::report::Status;
 use crate::api::{Client, Exit, Failure, Reply, socket};
-use crate::cli::term::{self, Wait, finish, print_text};
+use crate::cli::term::{self, finish, print_text};
 use crate::drv::disk::claim::{self, Claim};
 use crate::resource::guard::client;
 use crate::ui::query::{Query, SocketQuery};

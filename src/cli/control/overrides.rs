@@ -4,9 +4,10 @@ use argh::{ArgsInfo, FromArgs};
 
 use super::coordinator::Coordinator;
 use super::membership::{name, send, show_consequences};
+use crate::admin::wait::Wait;
 use crate::api::report::{self, Status};
 use crate::api::{Client, Exit, Failure};
-use crate::cli::term::{self, Wait, finish};
+use crate::cli::term::{self, finish};
 use crate::ui::query::Query;
 use crate::ui::request::{NodeName, Request};
 

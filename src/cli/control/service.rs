@@ -4,16 +4,14 @@ use argh::{ArgsInfo, FromArgs};
 
 use super::membership::{show_consequences, submit};
 use super::show::ServicesCommand;
+use crate::admin::wait::{DONE_WITHIN_S, Wait};
 use crate::api::{Client, Exit, Failure, Reply};
 use crate::base::directives::Verb;
 use crate::cli::config::working_directory;
-use crate::cli::term::{Wait, confirm, finish, print_text};
+use crate::cli::term::{confirm, finish, print_text};
 use crate::ui::query::SocketQuery;
 use crate::ui::request::{Request, ServiceCommand};
 use crate::ui::usage::{self, Misuse};
-
-/// Default time to wait, in seconds.
-pub(in crate::cli) const DONE_WITHIN_S: u64 = 300;
 
 /// Defines a command with the options that all requests about services have. `args` gives the request as it is typed
 /// on a console.

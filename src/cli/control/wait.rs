@@ -4,11 +4,9 @@ use std::time::{Duration, Instant};
 
 use argh::{ArgsInfo, FromArgs};
 
-use crate::api::report::Keys;
-use crate::api::{Client, Exit, Failure, Reply, State};
-use crate::cli::term::{Wait, finish, print_text};
-use crate::cluster::event::DiskRole;
-use crate::ui::disk_changes::role_name;
+use crate::admin::wait::{Wait, await_disks};
+use crate::api::{Client, Exit, Reply, State};
+use crate::cli::term::{finish, print_text};
 use crate::ui::query::{Goal, SocketQuery};
 
 /// Polling interval.
@@ -78,15 +76,6 @@ impl WaitCommand {
 
     fn await_disks(&self, wait: Wait<'_>) -> Exit {
         finish("quorate wait", await_disks(Client::new(self.socket.as_deref()), wait).map(|()| Exit::Ok))
-    }
-}
-
-/// Waits until no data disk is pending. The administrator's next command may be a `vgextend`.
-pub(in crate::cli) fn await_disks(agent: Client<'_>, mut wait: Wait<'_>) -> Result<(), Failure> {
-    loop {
-        let Keys { disks } = agent.report()?;
-        let Some(disk) = disks.iter().find(|disk| disk.role == role_name(DiskRole::Pending)) else { return Ok(()) };
-        wait.pause(&format!("{} is not available yet; `quorate status` says why", disk.device))?;
     }
 }
 

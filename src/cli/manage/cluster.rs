@@ -4,7 +4,8 @@ use std::path::Path;
 
 use super::forget;
 use super::quiesce::{self, Quiesce, START_UNIT, remember, resume};
-use super::session::{Session, Stop};
+use super::session::{Options, Session, Stop};
+use crate::admin::voice;
 use crate::api::Exit;
 use crate::api::absence::ALL_HAVE_LEFT;
 use crate::cli::config::INSTALLED;
@@ -13,7 +14,6 @@ use crate::cli::setup::report::UNCHANGED;
 use crate::cli::setup::survey::{fields, names};
 use crate::cli::setup::volumes::USE_LVMLOCKD;
 use crate::cli::setup::{Action, Plan, SOURCE, Survey};
-use crate::cli::term::prompt;
 use crate::config::Cluster;
 use crate::config::device::DiskName;
 
@@ -21,42 +21,14 @@ use crate::config::device::DiskName;
 const PAUSED: &str = "/run/quorate/paused";
 const FACTS_TO_DESTROY: &str = concat!(include_str!("../setup/volumes.sh"), include_str!("users.sh"));
 
-planned! {
-    /// Stop all services, unmount the shared file systems, and stop the agents of all nodes. The machines keep running.
-    /// For one node, run `systemctl stop quorate` there.
-    #[argh(subcommand, name = "stop")]
-    StopCluster {}
-}
-
-planned! {
-    /// Start the agents, and wait for the shared file systems and the services.
-    #[argh(subcommand, name = "start")]
-    StartCluster {}
-}
-
-planned! {
-    /// Destroy the cluster permanently. The nodes forget it, and the reservations are cleared. No file system is
-    /// erased.
-    #[argh(subcommand, name = "destroy", example = "quorate cluster destroy my-cluster")]
-    DestroyCluster {
-        /// the name of the cluster; without it the command asks for the name
-        #[argh(positional)]
-        name: Option<String>,
-    }
-}
-
-impl StopCluster {
-    /// Runs the command on the standard streams.
-    pub fn run(&self) -> Exit {
-        self.options().run("quorate cluster stop", || {
-            let mut session = Session::open(self.options(), &[], ("", quiesce::FACTS))?;
-            pause(&session.hosts.surveys, &session.cluster, &mut session.plan);
-            session.carry_out()?;
-            Ok("The cluster is stopped. `quorate cluster start` starts it again. A reboot or `quorate setup` also \
-                starts the agent of a node."
-                .into())
-        })
-    }
+/// `quorate cluster stop`.
+pub fn stop_all(options: Options<'_>) -> Result<String, Stop> {
+    let mut session = Session::open(options, &[], ("", quiesce::FACTS))?;
+    pause(&session.hosts.surveys, &session.cluster, &mut session.plan);
+    session.carry_out()?;
+    Ok("The cluster is stopped. `quorate cluster start` starts it again. A reboot or `quorate setup` also \
+        starts the agent of a node."
+        .into())
 }
 
 /// Adds the steps that stop a cluster which is to start again.
@@ -115,16 +87,12 @@ fn stop(machines: &[Survey], cluster: &Cluster, plan: &mut Plan) {
     });
 }
 
-impl StartCluster {
-    /// Runs the command on the standard streams.
-    pub fn run(&self) -> Exit {
-        self.options().run("quorate cluster start", || {
-            let mut session = Session::open(self.options(), &[], ("", quiesce::FACTS))?;
-            start(&session.hosts.surveys, &session.cluster, &mut session.plan);
-            session.carry_out()?;
-            Ok("The cluster runs. `quorate status` shows its state.".into())
-        })
-    }
+/// `quorate cluster start`.
+pub fn start_all(options: Options<'_>) -> Result<String, Stop> {
+    let mut session = Session::open(options, &[], ("", quiesce::FACTS))?;
+    start(&session.hosts.surveys, &session.cluster, &mut session.plan);
+    session.carry_out()?;
+    Ok("The cluster runs. `quorate status` shows its state.".into())
 }
 
 pub(super) fn start(machines: &[Survey], cluster: &Cluster, plan: &mut Plan) {
@@ -176,53 +144,49 @@ fn missing_mounts(machine: &Survey) -> String {
     words
 }
 
-impl DestroyCluster {
-    /// Runs the command on the standard streams.
-    pub fn run(&self) -> Exit {
-        self.options().run("quorate cluster destroy", || self.destroy())
+/// `quorate cluster destroy`.
+pub fn destroy_named(options: Options<'_>, name: Option<&str>) -> Result<String, Stop> {
+    if !Path::new(SOURCE).exists() && !Path::new(INSTALLED).exists() {
+        return Ok("This machine is not in a cluster.".into());
     }
-
-    fn destroy(&self) -> Result<String, Stop> {
-        if !Path::new(SOURCE).exists() && !Path::new(INSTALLED).exists() {
-            return Ok("This machine is not in a cluster.".into());
-        }
-        if self.yes && self.name.is_none() {
-            let why = "With --yes, name the cluster: `quorate cluster destroy NAME --yes`.";
-            return Err(Stop::Failure((Exit::Usage, why.into())));
-        }
-        let mut session = Session::open(self.options(), &[], ("", FACTS_TO_DESTROY))?;
-        let cluster = session.cluster.clone();
-        if let Some(given) = self.name.as_ref().filter(|given| cluster.name != ***given) {
-            return Err(format!("This cluster is called {}, and not {given}.", cluster.name).into());
-        }
-        let script = |machine: &Survey| {
-            let mut script = String::new();
-            for (index, disk) in cluster.disks() {
-                let command =
-                    machine.paths_to(&disk.device).pop().map_or("false".into(), |it| keys("own-keys", &it, &cluster));
-                script += &format!("{command} || echo foreign-keys {}\n", DiskName(index));
-            }
-            script
-        };
-        session.hosts.learn(&script, &mut session.plan);
-        destroy(&session.hosts.surveys, &cluster, &mut session.plan);
-        if !session.off.is_empty() {
-            let off = session.off.join(", ");
-            session.plan.warn(format!("{off} must never boot again with these disks: it would mount them."));
-        }
-        session.show()?;
-        if session.consent.asks() && prompt("Type the name of the cluster to destroy it: ") != cluster.name.as_str() {
-            return Err(Stop::Ending((Exit::No, UNCHANGED.into())));
-        }
-        session.consent.yes = true;
-        session.consent.obtain().map_err(Stop::Ending)?;
-        session.run()?;
-        Ok(format!(
-            "Cluster {} is destroyed, and its data is still on the disks. One machine at a time can mount a GFS2 file \
-             system with `-o lockproto=lock_nolock`.",
-            cluster.name
-        ))
+    if options.consent.yes && name.is_none() {
+        let why = "With --yes, name the cluster: `quorate cluster destroy NAME --yes`.";
+        return Err(Stop::Failure((Exit::Usage, why.into())));
     }
+    let mut session = Session::open(options, &[], ("", FACTS_TO_DESTROY))?;
+    let cluster = session.cluster.clone();
+    if let Some(given) = name.filter(|given| cluster.name != *given) {
+        return Err(format!("This cluster is called {}, and not {given}.", cluster.name).into());
+    }
+    let script = |machine: &Survey| {
+        let mut script = String::new();
+        for (index, disk) in cluster.disks() {
+            let command =
+                machine.paths_to(&disk.device).pop().map_or("false".into(), |it| keys("own-keys", &it, &cluster));
+            script += &format!("{command} || echo foreign-keys {}\n", DiskName(index));
+        }
+        script
+    };
+    session.hosts.learn(&script, &mut session.plan);
+    destroy(&session.hosts.surveys, &cluster, &mut session.plan);
+    if !session.off.is_empty() {
+        let off = session.off.join(", ");
+        session.plan.warn(format!("{off} must never boot again with these disks: it would mount them."));
+    }
+    session.show()?;
+    if session.consent.asks()
+        && voice::get().ask("Type the name of the cluster to destroy it: ") != cluster.name.as_str()
+    {
+        return Err(Stop::Ending((Exit::No, UNCHANGED.into())));
+    }
+    session.consent.yes = true;
+    session.consent.obtain().map_err(Stop::Ending)?;
+    session.run()?;
+    Ok(format!(
+        "Cluster {} is destroyed, and its data is still on the disks. One machine at a time can mount a GFS2 file \
+         system with `-o lockproto=lock_nolock`.",
+        cluster.name
+    ))
 }
 
 fn keys(task: &str, path: &str, cluster: &Cluster) -> String {

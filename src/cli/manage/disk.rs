@@ -2,14 +2,13 @@
 
 use serde_json::{Value, json};
 
-use super::session::{Session, Stop};
-use crate::api::Exit;
+use super::session::{Options, Session, Stop};
 use crate::base::DiskSet;
 use crate::base::limits::DATA_DISKS_MAX;
 use crate::cli::setup::propose::{self, resolve};
 use crate::cli::setup::storage::check_shared;
 use crate::cli::setup::survey::uses_of;
-use crate::cli::setup::{SetupCommand, Survey, volumes};
+use crate::cli::setup::{Survey, Wishes, volumes};
 use crate::config::device::{DiskName, same_lun};
 use crate::config::service::Kind;
 use crate::config::{Cluster, Service};
@@ -22,88 +21,56 @@ const SCAN: &str = "for host in /sys/class/scsi_host/*; do\n\
     for file in /sys/class/nvme/*/rescan_controller; do echo 1 >$file; done 2>/dev/null\n\
     udevadm settle --timeout 30\n";
 
-planned! {
-    /// Add a shared disk to the cluster, so that fencing covers it. Attach the disk to all nodes first. The command
-    /// looks for new disks, also in a dry run, and changes no data.
-    #[argh(subcommand, name = "add", example = "quorate disk add\nquorate disk add /dev/sdc --service web")]
-    AddDisk {
-        /// the disk, by its path here or as wwid:ID (default: the only empty shared disk)
-        #[argh(positional)]
-        disk: Option<String>,
-        /// a service that is going to use the disk
-        #[argh(option)]
-        service: Option<String>,
+/// `quorate disk add`.
+pub fn add(options: Options<'_>, disk: Option<&str>, service: Option<&str>) -> Result<String, Stop> {
+    let mut session = Session::open(options, &[], (SCAN, ""))?;
+    let written = session.written()?;
+    if let Some(name) = service.filter(|name| !written.services.iter().any(|it| it.name == *name)) {
+        return Err(format!("There is no service {name}. `quorate service list` shows the services.").into());
     }
-}
-
-planned! {
-    /// Take a data disk out of the cluster. Its data stays on it. A disk that is still in use is refused.
-    #[argh(subcommand, name = "remove", example = "quorate disk remove data2")]
-    RemoveDisk {
-        /// the disk, by its path here or its name in `quorate disk list`
-        #[argh(positional)]
-        disk: String,
+    let device = choose(disk, &session.hosts.surveys, &session.cluster)?;
+    session.refuse_other_changes(&|written, installed| disregard_disk(written, installed, &device))?;
+    let known = written.disks().find(|(_, disk)| same_lun(&disk.device, &device)).map(|(index, _)| index);
+    let name = DiskName(known.or(free_index(&written)).ok_or("The cluster has 64 data disks already.".to_owned())?);
+    if known.is_none() {
+        examine(&mut session, &device)?;
+        let table = json!({ "id": name.0 + 1, "device": device });
+        session.source.edit(&|tables| tables["data"].as_array_mut().into_iter().for_each(|it| it.push(table.clone())));
     }
-}
-
-impl AddDisk {
-    /// Runs the command on the standard streams.
-    pub fn run(&self) -> Exit {
-        self.options().run("quorate disk add", || self.add())
+    session.converge(Wishes::default());
+    if let Some(service) = service {
+        session.plan.warn(format!("A second change then adds {name} to the disks of service {service}."));
     }
-
-    fn add(&self) -> Result<String, Stop> {
-        let mut session = Session::open(self.options(), &[], (SCAN, ""))?;
-        let written = session.written()?;
-        if let Some(name) = self.service.as_ref().filter(|name| !written.services.iter().any(|it| it.name == ***name)) {
-            return Err(format!("There is no service {name}. `quorate service list` shows the services.").into());
-        }
-        let device = self.choose(&session.hosts.surveys, &session.cluster)?;
-        session.refuse_other_changes(&|written, installed| disregard_disk(written, installed, &device))?;
-        let known = written.disks().find(|(_, disk)| same_lun(&disk.device, &device)).map(|(index, _)| index);
-        let name = DiskName(known.or(free_index(&written)).ok_or("The cluster has 64 data disks already.".to_owned())?);
-        if known.is_none() {
-            examine(&mut session, &device)?;
-            let table = json!({ "id": name.0 + 1, "device": device });
-            session
-                .source
-                .edit(&|tables| tables["data"].as_array_mut().into_iter().for_each(|it| it.push(table.clone())));
-        }
-        session.converge(SetupCommand::default());
-        if let Some(service) = &self.service {
-            session.plan.warn(format!("A second change then adds {name} to the disks of service {service}."));
-        }
+    session.carry_out()?;
+    if let (Some(service), false) = (service, options.consent.dry_run) {
+        // A service must not name a disk before that disk may be used.
+        session.again()?;
+        session.source.edit(&|tables| list_in_service(tables, service, &device));
+        session.converge(Wishes::default());
         session.carry_out()?;
-        if let (Some(service), false) = (&self.service, self.dry_run) {
-            // A service must not name a disk before that disk may be used.
-            session.again()?;
-            session.source.edit(&|tables| list_in_service(tables, service, &device));
-            session.converge(SetupCommand::default());
-            session.carry_out()?;
-        }
-        if known.is_some() && self.disk.is_none() {
-            return Ok(format!("The nodes share no new empty disk. The empty disk {device} is the data disk {name}."));
-        }
-        Ok(format!("{device} is the data disk {name}. `quorate fs create` and `quorate fs grow` can use it."))
     }
+    if known.is_some() && disk.is_none() {
+        return Ok(format!("The nodes share no new empty disk. The empty disk {device} is the data disk {name}."));
+    }
+    Ok(format!("{device} is the data disk {name}. `quorate fs create` and `quorate fs grow` can use it."))
+}
 
-    /// The `wwid:` name of the disk.
-    fn choose(&self, machines: &[Survey], cluster: &Cluster) -> Result<String, String> {
-        if let Some(given) = &self.disk {
-            return wwid_of(&machines[0], given);
-        }
-        let mut disks = propose::disks(machines);
-        let is_of_cluster = |name: &str| cluster.devices().any(|device| same_lun(device, name));
-        disks.retain(|disk| disk.seen_by == machines.len() && !disk.busy && disk.volume.is_blank());
-        let (known, new): (Vec<_>, Vec<_>) = disks.iter().partition(|disk| is_of_cluster(&disk.name));
-        match (&new[..], &known[..]) {
-            // The second one is the disk of an earlier run.
-            ([disk], _) | ([], [disk]) => Ok(disk.name.clone()),
-            ([], _) => Err("The nodes share no new empty disk. Attach one to all of them, or name the disk.".into()),
-            _ => {
-                let paths: Vec<String> = new.iter().map(|disk| machines[0].title(&disk.name)).collect();
-                Err(format!("The nodes share several empty disks. Name one of {}.", paths.join(", ")))
-            }
+/// The `wwid:` name of the disk.
+fn choose(disk: Option<&str>, machines: &[Survey], cluster: &Cluster) -> Result<String, String> {
+    if let Some(given) = disk {
+        return wwid_of(&machines[0], given);
+    }
+    let mut disks = propose::disks(machines);
+    let is_of_cluster = |name: &str| cluster.devices().any(|device| same_lun(device, name));
+    disks.retain(|disk| disk.seen_by == machines.len() && !disk.busy && disk.volume.is_blank());
+    let (known, new): (Vec<_>, Vec<_>) = disks.iter().partition(|disk| is_of_cluster(&disk.name));
+    match (&new[..], &known[..]) {
+        // The second one is the disk of an earlier run.
+        ([disk], _) | ([], [disk]) => Ok(disk.name.clone()),
+        ([], _) => Err("The nodes share no new empty disk. Attach one to all of them, or name the disk.".into()),
+        _ => {
+            let paths: Vec<String> = new.iter().map(|disk| machines[0].title(&disk.name)).collect();
+            Err(format!("The nodes share several empty disks. Name one of {}.", paths.join(", ")))
         }
     }
 }
@@ -185,33 +152,27 @@ fn disks_of_services(tables: &mut Value) -> impl Iterator<Item = (Value, &mut Ve
     services.filter_map(|service| Some((service["name"].clone(), service.get_mut("disks")?.as_array_mut()?)))
 }
 
-impl RemoveDisk {
-    /// Runs the command on the standard streams.
-    pub fn run(&self) -> Exit {
-        self.options().run("quorate disk remove", || self.remove())
+/// `quorate disk remove`.
+pub fn remove(options: Options<'_>, disk: &str) -> Result<String, Stop> {
+    let mut session = Session::open(options, &[], ("", volumes::FACTS))?;
+    let cluster = session.cluster.clone();
+    let name = wwid_of(&session.hosts.surveys[0], disk).unwrap_or(disk.into());
+    let found = find_disk(&cluster, disk).or(find_disk(&cluster, &name)).map(usize::from);
+    if found.is_none() && DiskName::parse(disk).is_none() {
+        return Err(format!("{} is not a data disk. `quorate disk list` shows their names.", disk).into());
     }
-
-    fn remove(&self) -> Result<String, Stop> {
-        let mut session = Session::open(self.options(), &[], ("", volumes::FACTS))?;
-        let cluster = session.cluster.clone();
-        let name = wwid_of(&session.hosts.surveys[0], &self.disk).unwrap_or(self.disk.clone());
-        let found = find_disk(&cluster, &self.disk).or(find_disk(&cluster, &name)).map(usize::from);
-        if found.is_none() && DiskName::parse(&self.disk).is_none() {
-            return Err(format!("{} is not a data disk. `quorate disk list` shows their names.", self.disk).into());
-        }
-        let device = found.and_then(|index| cluster.device(index)).unwrap_or_default();
-        session.refuse_other_changes(&|written, installed| disregard_disk(written, installed, device))?;
-        if let Some(index) = found {
-            session.hosts.learn(&|machine| uses_of(&machine.paths_to(device).join(" ")), &mut session.plan);
-            session.review()?;
-            check_unneeded(&session.hosts.surveys, &cluster, index)?;
-            let written = session.written()?;
-            session.source.edit(&|tables| delete_disk(tables, &written, device));
-        }
-        session.converge(SetupCommand::default());
-        session.carry_out()?;
-        Ok(format!("{} is no longer a data disk. Detach it when `quorate disk list` no longer shows it.", self.disk))
+    let device = found.and_then(|index| cluster.device(index)).unwrap_or_default();
+    session.refuse_other_changes(&|written, installed| disregard_disk(written, installed, device))?;
+    if let Some(index) = found {
+        session.hosts.learn(&|machine| uses_of(&machine.paths_to(device).join(" ")), &mut session.plan);
+        session.review()?;
+        check_unneeded(&session.hosts.surveys, &cluster, index)?;
+        let written = session.written()?;
+        session.source.edit(&|tables| delete_disk(tables, &written, device));
     }
+    session.converge(Wishes::default());
+    session.carry_out()?;
+    Ok(format!("{} is no longer a data disk. Detach it when `quorate disk list` no longer shows it.", disk))
 }
 
 /// Refuses a disk that the cluster, a file system, a volume group or a service still needs.

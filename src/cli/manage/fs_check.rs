@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::quiesce::{self, Quiesce, START_UNIT, remember, resume};
-use super::session::{Session, Stop};
+use super::session::{Options, Session, Stop};
 use crate::api::Exit;
 use crate::cli::remote::quote;
 use crate::cli::setup::survey::names;
@@ -23,23 +23,6 @@ const FACTS: &str = concat!(include_str!("../setup/volumes.sh"), include_str!("u
 /// The script that runs fsck.gfs2, and succeeds if the file system may be mounted.
 pub(super) const FSCK: &str = include_str!("fsck.sh");
 
-planned! {
-    /// Unmount a GFS2 file system on all nodes, check it with fsck.gfs2, and mount it again. If the check finds errors
-    /// or is interrupted, the file system stays unmounted, also after a reboot.
-    #[argh(subcommand, name = "check", example = "quorate fs check /storage\nquorate fs check /storage --repair")]
-    CheckFileSystem {
-        /// the mount point
-        #[argh(positional)]
-        directory: String,
-        /// repair all errors, which can lose files; without this the check only reads
-        #[argh(switch)]
-        repair: bool,
-        /// cancel an earlier check, and mount the file system as it is
-        #[argh(switch)]
-        cancel: bool,
-    }
-}
-
 /// The work between the unmount and the mount.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fsck {
@@ -49,40 +32,34 @@ pub(super) enum Fsck {
     None,
 }
 
-impl CheckFileSystem {
-    /// Runs the command on the standard streams.
-    pub fn run(&self) -> Exit {
-        self.options().run("quorate fs check", || self.check())
+/// Returns the last words.
+pub fn check(options: Options<'_>, directory: &str, repair: bool, cancel: bool) -> Result<String, Stop> {
+    let fsck = match (repair, cancel) {
+        (true, true) => return Err(Stop::Failure((Exit::Usage, "Give only one of --repair and --cancel.".into()))),
+        (true, false) => Fsck::Repair,
+        (false, true) => Fsck::None,
+        (false, false) => Fsck::Read,
+    };
+    let directory = directory.trim_end_matches('/');
+    let mut session = Session::open(options, &[], ("", FACTS))?;
+    plan(&session.hosts.surveys, &session.cluster, directory, fsck, &mut session.plan)?;
+    if !session.off.is_empty() && fsck != Fsck::None {
+        let off = session.off.join(", ");
+        session.plan.warn(format!("{off} must stay off until the check has ended, or it would mount {directory}."));
     }
-
-    fn check(&self) -> Result<String, Stop> {
-        let fsck = match (self.repair, self.cancel) {
-            (true, true) => return Err(Stop::Failure((Exit::Usage, "Give only one of --repair and --cancel.".into()))),
-            (true, false) => Fsck::Repair,
-            (false, true) => Fsck::None,
-            (false, false) => Fsck::Read,
-        };
-        let directory = self.directory.trim_end_matches('/');
-        let mut session = Session::open(self.options(), &[], ("", FACTS))?;
-        plan(&session.hosts.surveys, &session.cluster, directory, fsck, &mut session.plan)?;
-        if !session.off.is_empty() && fsck != Fsck::None {
-            let off = session.off.join(", ");
-            session.plan.warn(format!("{off} must stay off until the check has ended, or it would mount {directory}."));
-        }
-        session.carry_out()?;
-        let mut words = match fsck {
-            Fsck::None => format!("{directory} is mounted again."),
-            Fsck::Read | Fsck::Repair => format!("{directory} has no damage now, and is mounted again."),
-        };
-        if !session.off.is_empty() {
-            let off = session.off.join(", ");
-            words += &format!(
-                " If an earlier check has masked the mount on {off}, run `quorate fs check {directory} --cancel` when \
-                 {off} is back."
-            );
-        }
-        Ok(words)
+    session.carry_out()?;
+    let mut words = match fsck {
+        Fsck::None => format!("{directory} is mounted again."),
+        Fsck::Read | Fsck::Repair => format!("{directory} has no damage now, and is mounted again."),
+    };
+    if !session.off.is_empty() {
+        let off = session.off.join(", ");
+        words += &format!(
+            " If an earlier check has masked the mount on {off}, run `quorate fs check {directory} --cancel` when \
+             {off} is back."
+        );
     }
+    Ok(words)
 }
 
 /// Adds the steps. The first machine runs fsck.

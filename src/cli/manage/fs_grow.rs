@@ -3,9 +3,7 @@
 //! A node that does not know the new size of a device gets I/O errors once the file system uses the new space. So each
 //! layer grows only after all nodes have shown the same size for the layer below. Nothing ever shrinks.
 
-use super::session::{Session, Stop, find_disks};
-use super::size;
-use crate::api::Exit;
+use super::session::{Options, Session, Stop, find_disks};
 use crate::cli::remote::quote;
 use crate::cli::setup::multipath::read_partitions;
 use crate::cli::setup::survey::fields;
@@ -16,43 +14,16 @@ use crate::config::device::lun_of;
 /// LVM rounds a size up to its extents, which have this size by default.
 const EXTENT_BYTES: u64 = 4 << 20;
 
-planned! {
-    /// Grow a mounted GFS2 file system. The new space can come from an enlarged disk, from the volume group, or from an
-    /// additional disk.
-    #[argh(
-        subcommand,
-        name = "grow",
-        example = "quorate fs grow /storage\nquorate fs grow /archive --size 50G --disk data3"
-    )]
-    GrowFileSystem {
-        /// the mount point
-        #[argh(positional)]
-        directory: String,
-        /// the new size of its logical volume, such as 50G (default: all free space is taken)
-        #[argh(option, from_str_fn(size::parse))]
-        size: Option<u64>,
-        /// an empty data disk to add to its volume group; can be repeated
-        #[argh(option)]
-        disk: Vec<String>,
-    }
-}
-
-impl GrowFileSystem {
-    /// Runs the command on the standard streams.
-    pub fn run(&self) -> Exit {
-        self.options().run("quorate fs grow", || self.grow())
-    }
-
-    fn grow(&self) -> Result<String, Stop> {
-        let mut session = Session::open(self.options(), &[], ("", volumes::FACTS))?;
-        let (disks, directory) = (find_disks(&session.cluster, &self.disk)?, self.directory.trim_end_matches('/'));
-        let volumes = Volumes { machines: &session.hosts.surveys, cluster: &session.cluster };
-        plan(&volumes, directory, (&disks, self.size), &mut session.plan)?;
-        session.carry_out()?;
-        let script = format!("df -h --output=size {} | tail -n 1", quote(directory));
-        let size = smol::block_on(session.hosts.links[0].run(&script, 60))?;
-        Ok(format!("{directory} has {}.", size.trim()))
-    }
+/// Returns the last words.
+pub fn grow(options: Options<'_>, directory: &str, disk: &[String], size: Option<u64>) -> Result<String, Stop> {
+    let mut session = Session::open(options, &[], ("", volumes::FACTS))?;
+    let (disks, directory) = (find_disks(&session.cluster, disk)?, directory.trim_end_matches('/'));
+    let volumes = Volumes { machines: &session.hosts.surveys, cluster: &session.cluster };
+    plan(&volumes, directory, (&disks, size), &mut session.plan)?;
+    session.carry_out()?;
+    let script = format!("df -h --output=size {} | tail -n 1", quote(directory));
+    let size = smol::block_on(session.hosts.links[0].run(&script, 60))?;
+    Ok(format!("{directory} has {}.", size.trim()))
 }
 
 /// Adds the steps. They measure for themselves, since a disk that has grown shows that only after the first one.

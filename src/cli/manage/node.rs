@@ -2,69 +2,32 @@
 
 use super::forget;
 use super::quiesce::{self, Quiesce};
-use super::session::{Session, Stop, find_node};
+use super::session::{Options, Session, Stop, find_node};
 use crate::api::Exit;
-use crate::cli::setup::amend::node_of;
-use crate::cli::setup::{Action, Plan, SetupCommand, Step, Survey};
+use crate::cli::setup::survey::node_of;
+use crate::cli::setup::{Action, Plan, Step, Survey, Wishes};
 use crate::config::{Cluster, Node};
 
-planned! {
-    /// Add machines to the cluster. Each gets quorate, the shared file systems of the other nodes, and a journal in
-    /// each GFS2 file system. Attach the shared disks first.
-    #[argh(subcommand, name = "add", example = "quorate node add node3")]
-    AddNode {
-        /// the machines, as HOST or USER@HOST; a user other than root needs sudo
-        #[argh(positional)]
-        hosts: Vec<String>,
-        /// if a journal has to be added, let the other nodes unmount and mount again, one after the other
-        #[argh(switch)]
-        remount: bool,
-        /// the .deb or .rpm for machines without this version (default: a copy of the .deb installed here)
-        #[argh(option)]
-        package: Option<String>,
+/// `quorate node add`.
+pub fn add(options: Options<'_>, hosts: &[String], remount: bool, package: Option<&str>) -> Result<String, Stop> {
+    if hosts.is_empty() {
+        return Err(Stop::Failure((Exit::Usage, "Name the machine: `quorate node add node3`.".into())));
     }
-}
-
-planned! {
-    /// Take a node out of the cluster. Its services move, it leaves, and its machine forgets the cluster.
-    #[argh(
-        subcommand,
-        name = "remove",
-        example = "quorate node remove node3\nquorate node remove node3 --is-off node3"
-    )]
-    RemoveNode {
-        /// the node, by name or id
-        #[argh(positional)]
-        node: String,
+    let mut session = Session::open(options, hosts, ("", quiesce::FACTS))?;
+    let named: Vec<&Survey> = session.hosts.surveys.iter().filter(|it| hosts.contains(&it.host)).collect();
+    session.refuse_other_changes(&|written, installed| {
+        let ids: Vec<_> = named.iter().filter_map(|machine| Some(node_of(written, machine)?.id)).collect();
+        disregard_nodes(written, installed, &|node| ids.contains(&node.id));
+    })?;
+    let (named, package) = (hosts.to_vec(), package.map(String::from));
+    session.converge(Wishes { hosts: named, package, remount, ..Wishes::default() });
+    if session.plan.steps.iter().any(|step| step.action == Action::Restart) {
+        let services: Vec<_> = session.cluster.services.iter().collect();
+        let quiesce = Quiesce { directories: None, services: &services };
+        session.hosts.surveys.iter().for_each(|machine| quiesce.refuse_users(machine, &mut session.plan));
     }
-}
-
-impl AddNode {
-    /// Runs the command on the standard streams.
-    pub fn run(&self) -> Exit {
-        self.options().run("quorate node add", || self.add())
-    }
-
-    fn add(&self) -> Result<String, Stop> {
-        if self.hosts.is_empty() {
-            return Err(Stop::Failure((Exit::Usage, "Name the machine: `quorate node add node3`.".into())));
-        }
-        let mut session = Session::open(self.options(), &self.hosts, ("", quiesce::FACTS))?;
-        let named: Vec<&Survey> = session.hosts.surveys.iter().filter(|it| self.hosts.contains(&it.host)).collect();
-        session.refuse_other_changes(&|written, installed| {
-            let ids: Vec<_> = named.iter().filter_map(|machine| Some(node_of(written, machine)?.id)).collect();
-            disregard_nodes(written, installed, &|node| ids.contains(&node.id));
-        })?;
-        let (hosts, package) = (self.hosts.clone(), self.package.clone());
-        session.converge(SetupCommand { hosts, package, remount: self.remount, ..SetupCommand::default() });
-        if session.plan.steps.iter().any(|step| step.action == Action::Restart) {
-            let services: Vec<_> = session.cluster.services.iter().collect();
-            let quiesce = Quiesce { directories: None, services: &services };
-            session.hosts.surveys.iter().for_each(|machine| quiesce.refuse_users(machine, &mut session.plan));
-        }
-        session.carry_out()?;
-        Ok(format!("The cluster has {}. `quorate status` shows its state.", self.hosts.join(", ")))
-    }
+    session.carry_out()?;
+    Ok(format!("The cluster has {}. `quorate status` shows its state.", hosts.join(", ")))
 }
 
 /// Leaves these nodes out of both configurations, and with them the votes, which follow the number of nodes.
@@ -78,49 +41,43 @@ fn disregard_nodes(written: &mut Cluster, installed: &mut Cluster, is_concerned:
     }
 }
 
-impl RemoveNode {
-    /// Runs the command on the standard streams.
-    pub fn run(&self) -> Exit {
-        self.options().run("quorate node remove", || self.remove())
-    }
-
-    fn remove(&self) -> Result<String, Stop> {
-        let mut session = Session::open(self.options(), &[], ("", quiesce::FACTS))?;
-        let node = match find_node(&session.cluster, &self.node) {
-            Ok(node) => node.clone(),
-            Err(is_unknown) => return finish_removal(session).map(|()| is_unknown),
-        };
-        check_removal(&session.cluster, &node)?;
-        session.refuse_other_changes(&|written, installed| {
-            disregard_nodes(written, installed, &|other| other.id == node.id);
-        })?;
-        session.source.edit(&|tables| delete_node(tables, &session.cluster, &node));
-        session.off.retain(|off| node.name != **off);
-        let setup = SetupCommand { is_off: vec![node.name.to_string()], ..SetupCommand::default() };
-        let last_words = match session.hosts.position(&session.cluster, &node) {
-            Some(at) => {
-                plan_leave(&mut session, at, setup)?;
-                "Its shared disks can be detached."
-            }
-            None => {
-                session.converge(setup);
-                "Its machine still has the cluster secret, and must stay off."
-            }
-        };
-        session.carry_out()?;
-        Ok(format!("{} is removed. {last_words}", node.name))
-    }
+/// `quorate node remove`.
+pub fn remove(options: Options<'_>, node: &str) -> Result<String, Stop> {
+    let mut session = Session::open(options, &[], ("", quiesce::FACTS))?;
+    let node = match find_node(&session.cluster, node) {
+        Ok(node) => node.clone(),
+        Err(is_unknown) => return finish_removal(session).map(|()| is_unknown),
+    };
+    check_removal(&session.cluster, &node)?;
+    session.refuse_other_changes(&|written, installed| {
+        disregard_nodes(written, installed, &|other| other.id == node.id);
+    })?;
+    session.source.edit(&|tables| delete_node(tables, &session.cluster, &node));
+    session.off.retain(|off| node.name != **off);
+    let setup = Wishes { is_off: vec![node.name.to_string()], ..Wishes::default() };
+    let last_words = match session.hosts.position(&session.cluster, &node) {
+        Some(at) => {
+            plan_leave(&mut session, at, setup)?;
+            "Its shared disks can be detached."
+        }
+        None => {
+            session.converge(setup);
+            "Its machine still has the cluster secret, and must stay off."
+        }
+    };
+    session.carry_out()?;
+    Ok(format!("{} is removed. {last_words}", node.name))
 }
 
 /// An interrupted run may have left other nodes with the old configuration.
 fn finish_removal(mut session: Session) -> Result<(), Stop> {
     session.refuse_other_changes(&|_, _| {})?;
-    session.converge(SetupCommand::default());
+    session.converge(Wishes::default());
     session.carry_out()
 }
 
 /// Plans the removal of the machine with this index, which then is the last of the session's hosts.
-fn plan_leave(session: &mut Session, at: usize, setup: SetupCommand) -> Result<(), String> {
+fn plan_leave(session: &mut Session, at: usize, setup: Wishes) -> Result<(), String> {
     let name = session.hosts.surveys[at].name().to_owned();
     if session.hosts.surveys.len() == 1 {
         return Err(format!("{name} is the only node that runs. Start another node first."));

@@ -11,7 +11,8 @@ use crate::api::{Client, Exit};
 use crate::base::sort_short;
 use crate::cli::config::running;
 use crate::cli::remote::{Machine, NoAccess, quote};
-use crate::cli::rolling::{Errand, Round, TIMEOUT_S, Task, node_name};
+use crate::cli::rolling::{Errand, Round, Task, node_name};
+use crate::cli::setup::hosts::login;
 use crate::cli::setup::lock::{Lock, NoLock};
 use crate::cli::setup::report::Report;
 use crate::cli::setup::survey::FACT;
@@ -23,73 +24,21 @@ use crate::drv::net::udp;
 const DIGESTS: &str = "sha256sum </usr/sbin/quorate\n\
     for file in $(grep -las ^@quorate /proc/[0-9]*/cmdline); do sha256sum <${file%/*}/exe && break; done";
 
-/// Defines a command that takes one node after the other.
-macro_rules! rolling {
-    ($command:ident, $name:tt, $reboots:expr, $help:tt) => {
-        planned! {
-            #[doc = $help]
-            #[argh(subcommand, name = $name, error_code(7, "a node was not back in time"))]
-            $command {
-                /// only these machines, as HOST or USER@HOST (default: all nodes)
-                #[argh(positional, arg_name = "host")]
-                hosts: Vec<String>,
-                /// a shell command to run as root on each machine, before its restart
-                #[argh(option)]
-                before: Option<String>,
-                /// seconds that each step may take (default 900)
-                #[argh(option, default = "TIMEOUT_S")]
-                timeout: u64,
-            }
-        }
-
-        impl $command {
-            /// Runs the command on the standard streams.
-            pub fn run(&self) -> Exit {
-                self.options().run(concat!("quorate cluster ", $name), || {
-                    let nodes = Reached::log_in(self.options(), &self.hosts)?;
-                    let errand = |it: &String| Errand {
-                        doing: "running the command".into(),
-                        script: it.clone(),
-                        input: Vec::new(),
-                    };
-                    let before = self.before.iter().map(errand).collect();
-                    let is_off = nodes.off.clone();
-                    let task = Task { reboots: $reboots, before, timeout_s: self.timeout, is_off, done: Vec::new() };
-                    roll(self.options(), &nodes.cluster, nodes.machines.iter().collect(), task)?;
-                    Ok("Done.".to_owned() + &nodes.kept_away())
-                })
-            }
-        }
-    };
-}
-
-rolling!(
-    RestartCluster,
-    "restart",
-    false,
-    "Restart the agents, one after the other. The command waits until the cluster is healthy after each node, and \
-     stops at the first problem."
-);
-rolling!(RebootCluster, "reboot", true, "Reboot the machines, one after the other, as for a new kernel.");
-
-planned! {
-    /// Install a new package of quorate on one node after the other, and restart each agent. Nodes that run the package
-    /// already are left alone.
-    #[argh(subcommand, name = "upgrade", example = "quorate cluster upgrade ./quorate.deb ./cockpit-quorate.deb")]
-    UpgradeCluster {
-        /// the .deb or .rpm of quorate, on this machine
-        #[argh(positional)]
-        package: String,
-        /// more packages, such as the web UI; each is installed on the nodes that have an earlier version of it
-        #[argh(positional)]
-        more: Vec<String>,
-        /// reboot each machine, instead of restarting its agent
-        #[argh(switch)]
-        reboot: bool,
-        /// seconds that each step may take (default 900)
-        #[argh(option, default = "TIMEOUT_S")]
-        timeout: u64,
-    }
+/// `quorate cluster restart` and `reboot`.
+pub fn in_turn(
+    options: Options<'_>,
+    hosts: &[String],
+    before: Option<&str>,
+    reboots: bool,
+    timeout_s: u64,
+) -> Result<String, Stop> {
+    let nodes = Reached::log_in(options, hosts)?;
+    let errand =
+        |script: &str| Errand { doing: "running the command".into(), script: script.into(), input: Vec::new() };
+    let before = before.into_iter().map(errand).collect();
+    let task = Task { reboots, before, timeout_s, is_off: nodes.off.clone(), done: Vec::new() };
+    roll(options, &nodes.cluster, nodes.machines.iter().collect(), task)?;
+    Ok("Done.".to_owned() + &nodes.kept_away())
 }
 
 /// The machines whose turn is to come.
@@ -194,7 +143,7 @@ fn reach(node: &Node, source: &Source) -> Result<Machine, String> {
     if is_local(node) {
         return Ok(Machine::local());
     }
-    Machine::connect(&source.login(node)).map_err(|why| match why {
+    Machine::connect(&login(source, node)).map_err(|why| match why {
         NoAccess::Absent(why) => format!("{why} {}", refusal_of_missing(&node.name)),
         NoAccess::Refused(why) => why,
     })
@@ -228,37 +177,37 @@ fn roll(options: Options<'_>, cluster: &Cluster, machines: Vec<&Machine>, task: 
     round.run(&report).map_err(|(exit, why)| Stop::Ending((exit, why)))
 }
 
-impl UpgradeCluster {
-    /// Runs the command on the standard streams.
-    pub fn run(&self) -> Exit {
-        self.options().run("quorate cluster upgrade", || self.upgrade())
-    }
-
-    fn upgrade(&self) -> Result<String, Stop> {
-        let packages = [&self.package].into_iter().chain(&self.more).map(|path| Package::read(path));
-        let packages = packages.collect::<Result<Vec<_>, _>>().map_err(|why| Stop::Failure((Exit::Usage, why)))?;
-        let digest = packages[0].digest_of_binary().map_err(|why| Stop::Failure((Exit::Usage, why)))?;
-        let nodes = Reached::log_in(self.options(), &[])?;
-        let (mut due, mut done) = (Vec::new(), Vec::new());
-        for machine in &nodes.machines {
-            let digests = block_on(machine.run(DIGESTS, 120))?;
-            if digests.lines().filter(|line| line.starts_with(&digest)).count() < 2 {
-                due.push(machine);
-            } else {
-                done.push(node_name(machine)?);
-            }
+/// `quorate cluster upgrade`.
+pub fn upgrade(
+    options: Options<'_>,
+    package: &str,
+    more: &[String],
+    reboots: bool,
+    timeout_s: u64,
+) -> Result<String, Stop> {
+    let packages = [package].into_iter().chain(more.iter().map(String::as_str)).map(Package::read);
+    let packages = packages.collect::<Result<Vec<_>, _>>().map_err(|why| Stop::Failure((Exit::Usage, why)))?;
+    let digest = packages[0].digest_of_binary().map_err(|why| Stop::Failure((Exit::Usage, why)))?;
+    let nodes = Reached::log_in(options, &[])?;
+    let (mut due, mut done) = (Vec::new(), Vec::new());
+    for machine in &nodes.machines {
+        let digests = block_on(machine.run(DIGESTS, 120))?;
+        if digests.lines().filter(|line| line.starts_with(&digest)).count() < 2 {
+            due.push(machine);
+        } else {
+            done.push(node_name(machine)?);
         }
-        if !due.is_empty() {
-            let (before, is_off) = (vec![install(&packages)], nodes.off.clone());
-            let task = Task { reboots: self.reboot, before, timeout_s: self.timeout, is_off, done };
-            roll(self.options(), &nodes.cluster, due, task)?;
-        }
-        let words = match nodes.off.join(", ") {
-            off if off.is_empty() => format!("All nodes run {}.", self.package),
-            off => format!("The nodes run {}, except {off}. Run this command again when {off} is back.", self.package),
-        };
-        Ok(words + &nodes.kept_away())
     }
+    if !due.is_empty() {
+        let (before, is_off) = (vec![install(&packages)], nodes.off.clone());
+        let task = Task { reboots, before, timeout_s, is_off, done };
+        roll(options, &nodes.cluster, due, task)?;
+    }
+    let words = match nodes.off.join(", ") {
+        off if off.is_empty() => format!("All nodes run {}.", package),
+        off => format!("The nodes run {}, except {off}. Run this command again when {off} is back.", package),
+    };
+    Ok(words + &nodes.kept_away())
 }
 
 /// A .deb or an .rpm.

@@ -2,52 +2,40 @@
 
 use serde_json::Value;
 
-use super::session::{Session, Stop};
-use crate::api::Exit;
+use super::session::{Options, Session, Stop};
 use crate::cli::config::new_key;
-use crate::cli::setup::SetupCommand;
+use crate::cli::setup::Wishes;
 
-planned! {
-    /// Replace the cluster secret, which the nodes use to sign their messages. No node restarts.
-    #[argh(subcommand, name = "new-secret")]
-    NewSecret {}
-}
-
-impl NewSecret {
-    /// Runs the command on the standard streams.
-    pub fn run(&self) -> Exit {
-        self.options().run("quorate cluster new-secret", || self.replace())
+/// Returns the last words.
+///
+/// It takes two changes: with the first the nodes accept both secrets, and with the second only the new one.
+pub fn replace(options: Options<'_>) -> Result<String, Stop> {
+    let mut session = Session::open(options, &[], ("", ""))?;
+    session.refuse_other_changes(&|written, installed| {
+        (written.key, written.previous_key) = (installed.key, installed.previous_key);
+    })?;
+    let mut installed = session.hosts.surveys.iter().filter_map(|machine| machine.installed());
+    let is_under_way = session.written()?.previous_key.is_some() || installed.any(|it| it.previous_key.is_some());
+    // The secret of an unfinished change may be old, and the very one that has leaked. So it is replaced too.
+    if is_under_way {
+        session.plan.warn("An earlier change of the secret is finished first. Two more changes follow.".into());
+        change(&mut session, &|_| {})?;
+    } else {
+        session.plan.warn("This takes two changes, and the second one follows by itself.".into());
     }
-
-    /// It takes two changes: with the first the nodes accept both secrets, and with the second only the new one.
-    fn replace(&self) -> Result<String, Stop> {
-        let mut session = Session::open(self.options(), &[], ("", ""))?;
-        session.refuse_other_changes(&|written, installed| {
-            (written.key, written.previous_key) = (installed.key, installed.previous_key);
-        })?;
-        let mut installed = session.hosts.surveys.iter().filter_map(|machine| machine.installed());
-        let is_under_way = session.written()?.previous_key.is_some() || installed.any(|it| it.previous_key.is_some());
-        // The secret of an unfinished change may be old, and the very one that has leaked. So it is replaced too.
-        if is_under_way {
-            session.plan.warn("An earlier change of the secret is finished first. Two more changes follow.".into());
-            change(&mut session, &|_| {})?;
-        } else {
-            session.plan.warn("This takes two changes, and the second one follows by itself.".into());
-        }
-        let key = new_key();
-        change(&mut session, &|tables| {
-            tables["cluster"]["previous_key"] = tables["cluster"]["key"].clone();
-            tables["cluster"]["key"] = key.as_str().into();
-        })?;
-        change(&mut session, &|tables| _ = tables["cluster"].as_object_mut().map(|keys| keys.remove("previous_key")))?;
-        Ok("The cluster has a new secret, and refuses the old one.".into())
-    }
+    let key = new_key();
+    change(&mut session, &|tables| {
+        tables["cluster"]["previous_key"] = tables["cluster"]["key"].clone();
+        tables["cluster"]["key"] = key.as_str().into();
+    })?;
+    change(&mut session, &|tables| _ = tables["cluster"].as_object_mut().map(|keys| keys.remove("previous_key")))?;
+    Ok("The cluster has a new secret, and refuses the old one.".into())
 }
 
 /// Carries out one change of the file. Only the first plan with a step needs the operator's consent.
 fn change(session: &mut Session, edit: &dyn Fn(&mut Value)) -> Result<(), Stop> {
     session.source.edit(edit);
-    session.converge(SetupCommand::default());
+    session.converge(Wishes::default());
     if session.plan.steps.is_empty() {
         return session.review();
     }

@@ -5,23 +5,23 @@ use std::path::Path;
 
 use crate::api::{Exit, Failure};
 use crate::cli::config;
-use crate::cli::setup::amend::node_of;
 use crate::cli::setup::consent::{Consent, Ending};
 use crate::cli::setup::hosts::{Hosts, Visit};
-use crate::cli::setup::{Goal, Origin, Plan, SOURCE, SetupCommand, Source, Survey, checks};
+use crate::cli::setup::survey::node_of;
+use crate::cli::setup::{Goal, Origin, Plan, SOURCE, Source, Survey, Wishes, checks};
 use crate::config::device::DiskName;
 use crate::config::{Cluster, Node};
 use crate::ui::disk_changes::find_disk;
 
 /// The options that all commands with a plan have.
 #[derive(Clone, Copy)]
-pub(super) struct Options<'a> {
+pub struct Options<'a> {
     pub consent: Consent,
     pub is_off: &'a [String],
 }
 
 /// Why a command has not reached its goal.
-pub(super) enum Stop {
+pub enum Stop {
     /// No plan could be made.
     Failure(Failure),
     /// The reasons have been shown.
@@ -37,8 +37,8 @@ impl From<String> for Stop {
 
 impl Options<'_> {
     /// Runs a command that returns its last words.
-    pub fn run(self, tool: &str, command: impl FnOnce() -> Result<String, Stop>) -> Exit {
-        let result = match self.consent.check().map_err(Stop::Failure).and_then(|()| command()) {
+    pub fn run(self, tool: &str, command: impl FnOnce(Self) -> Result<String, Stop>) -> Exit {
+        let result = match self.consent.check().map_err(Stop::Failure).and_then(|()| command(self)) {
             Ok(words) => Ok((Exit::Ok, words)),
             Err(Stop::Ending(ending)) => Ok(ending),
             Err(Stop::Failure(failure)) => Err(failure),
@@ -181,10 +181,10 @@ impl Session {
     }
 
     /// Lets setup plan the way to `source`. `setup` has the further options.
-    pub fn converge(&mut self, setup: SetupCommand) {
+    pub fn converge(&mut self, setup: Wishes) {
         let is_off = [setup.is_off.clone(), self.off.clone()].concat();
         let Consent { dry_run, yes, json } = self.consent;
-        let setup = SetupCommand { dry_run, yes, json, is_off, ..setup };
+        let setup = Wishes { dry_run, yes, json, is_off, ..setup };
         self.goal = setup.plan(&self.hosts, &Origin::File(self.source.0.clone()), &mut self.plan);
         if !self.plan.is_refused() {
             setup.show_configuration(&self.consent.report(), &self.hosts.surveys[0], &self.goal);

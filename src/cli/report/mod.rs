@@ -20,6 +20,7 @@ use super::setup::{SOURCE, Source};
 use super::tasks;
 use super::term::{finish, print_error, print_text};
 use crate::api::{Client, Exit, Failure};
+use crate::cli::setup::hosts::login;
 use crate::config::{Cluster, blob};
 use crate::drv::net::udp;
 use crate::drv::os::clock;
@@ -150,7 +151,7 @@ impl ReportCommand {
 pub(super) fn other_nodes(cluster: &Cluster) -> Vec<String> {
     let source = Source(fs::read_to_string(SOURCE).unwrap_or_default());
     let others = cluster.nodes.iter().filter(|node| !node.addresses.iter().any(|address| udp::is_local(address.ip)));
-    others.map(|node| source.login(node)).collect()
+    others.map(|node| login(&source, node)).collect()
 }
 
 /// The agent's configuration, or else the installed one, which may lack a node that was added since.

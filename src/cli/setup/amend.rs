@@ -1,30 +1,17 @@
 //! Brings an existing configuration up to date: new nodes, new network interfaces, and the names of disks.
 
-use super::options::SetupCommand;
-use super::propose::{Choices, SHARED_GROUP, keys_for_pause, resolve};
+use super::propose::{Choices, SHARED_GROUP, add_node, keys_for_pause, resolve};
 use super::source::{SOURCE, Source};
 use super::step::Plan;
-use super::survey::{Survey, names, network};
-use crate::base::mac;
+use super::survey::{Survey, has_mac, names, network, node_of};
+use super::wishes::Wishes;
 use crate::config::device::lun_of;
 use crate::config::service::Kind;
-use crate::config::{Cluster, Node, defaults};
-
-/// The node that a machine is, by its name, or else its MAC address, or else its IP address.
-pub(in crate::cli) fn node_of<'a>(cluster: &'a Cluster, machine: &Survey) -> Option<&'a Node> {
-    let find = |is_it: &dyn Fn(&Node) -> bool| cluster.nodes.iter().find(|node| is_it(node));
-    find(&|node| node.name == machine.name())
-        .or_else(|| find(&|node| has_mac(machine, node)))
-        .or_else(|| find(&|node| machine.address(node.addresses[0].ip).is_some()))
-}
-
-fn has_mac(machine: &Survey, node: &Node) -> bool {
-    node.mac.is_some_and(|mac| machine.has(&format!("mac {}", mac::text(mac))))
-}
+use crate::config::{Cluster, defaults};
 
 /// The choices that the file has made. The command line may repeat them, and may add a GFS2.
 pub(super) fn choices(
-    options: &SetupCommand,
+    options: &Wishes,
     own: &Survey,
     cluster: &Cluster,
     source: &mut Source,
@@ -98,13 +85,7 @@ fn tolerate(seconds: u32, cluster: &Cluster, source: &mut Source) {
 }
 
 /// Adds the machines that are not nodes yet, and the MAC addresses of those that were replaced.
-pub(super) fn nodes(
-    options: &SetupCommand,
-    machines: &[Survey],
-    cluster: &Cluster,
-    source: &mut Source,
-    plan: &mut Plan,
-) {
+pub(super) fn nodes(options: &Wishes, machines: &[Survey], cluster: &Cluster, source: &mut Source, plan: &mut Plan) {
     for machine in machines {
         let (name, given) = (machine.name(), options.hosts.contains(&machine.host));
         let Some(node) = node_of(cluster, machine) else {
@@ -157,7 +138,7 @@ fn add(machine: &Survey, cluster: &Cluster, source: &mut Source, plan: &mut Plan
     }
     let noted: u8 = source.note("highest id").and_then(|id| id.parse().ok()).unwrap_or(0);
     let highest = cluster.nodes.iter().fold(noted.into(), |highest: usize, node| highest.max(node.id.index() + 1));
-    source.add_node(highest + 1, machine, &addresses);
+    add_node(source, highest + 1, machine, &addresses);
     if model.votes != 1 && cluster.nodes.iter().all(|node| node.votes == model.votes) {
         source.0 += &format!("votes = {}\n", model.votes);
     }

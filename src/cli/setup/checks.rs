@@ -2,12 +2,12 @@
 
 use std::net::IpAddr;
 
-use super::options::SetupCommand;
 use super::propose::{Choices, bad_mount_point};
 use super::source::SOURCE;
 use super::step::Plan;
 use super::survey::{Address, Survey, fields, is_plain, names};
 use super::system::leaves_watchdog;
+use super::wishes::Wishes;
 use crate::config::Cluster;
 use crate::config::service::{Kind, in_network};
 
@@ -19,7 +19,7 @@ const CLOCK_WARNING_S: u64 = 5;
 const CLOCK_ERROR_S: u64 = 300;
 
 /// Checks software and clocks. A machine that is a member already gets warnings only.
-pub(super) fn systems(options: &SetupCommand, machines: &[Survey], plan: &mut Plan) {
+pub(super) fn systems(options: &Wishes, machines: &[Survey], plan: &mut Plan) {
     let own = machines[0].name();
     for machine in machines {
         let (name, joins) = (machine.name(), !machine.has("member"));

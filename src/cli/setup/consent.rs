@@ -1,22 +1,20 @@
 //! Shows a plan, asks, and carries it out.
 
-use std::io::IsTerminal;
-
+use super::goal::Goal;
 use super::hosts::Hosts;
-use super::plan::Goal;
 use super::report::{Report, UNCHANGED};
 use super::run;
 use super::step::{Action, Plan, Problem};
+use crate::admin::voice;
 use crate::api::{Exit, Failure};
 use crate::cli::config::working_directory;
-use crate::cli::term::confirm;
 
 /// The end of a command that has not reached its goal: its exit code and its last words.
-pub(in crate::cli) type Ending = (Exit, String);
+pub type Ending = (Exit, String);
 
 /// The options that every command with a plan has.
 #[derive(Clone, Copy)]
-pub(in crate::cli) struct Consent {
+pub struct Consent {
     pub dry_run: bool,
     pub yes: bool,
     pub json: bool,
@@ -33,7 +31,7 @@ impl Consent {
 
     /// Fails unless this process can ask and act.
     pub fn check(self) -> Result<(), Failure> {
-        if self.asks() && (self.json || !std::io::stdin().is_terminal()) {
+        if self.asks() && (self.json || !voice::get().can_ask()) {
             let why = "There is no terminal to ask on. Use --dry-run to see the plan, and --yes to accept it.";
             return Err((Exit::Usage, why.into()));
         }
@@ -63,7 +61,7 @@ impl Consent {
         if self.dry_run {
             return Err((Exit::Ok, format!("This was a dry run. {UNCHANGED}")));
         }
-        if self.asks() && confirm().is_err() {
+        if self.asks() && voice::get().confirm().is_err() {
             return Err((Exit::No, UNCHANGED.into()));
         }
         Ok(())

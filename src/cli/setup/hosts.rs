@@ -2,11 +2,10 @@
 
 use smol::block_on;
 
-use super::amend::node_of;
 use super::lock::{Lock, NoLock};
 use super::source::Source;
 use super::step::{Action, Plan};
-use super::survey::{self, Survey};
+use super::survey::{self, Survey, node_of};
 use crate::cli::remote::{Machine, NoAccess, quote};
 use crate::cli::tasks;
 use crate::config::service::{Kind, Service};
@@ -63,7 +62,7 @@ impl Hosts {
 
     /// Surveys the remaining nodes of a configuration. Returns the sentences about those that do not answer.
     pub fn add_nodes(&mut self, given: &[String], cluster: &Cluster, source: &Source, plan: &mut Plan) -> Vec<String> {
-        let mut hosts: Vec<String> = self.missing(cluster).into_iter().map(|node| source.login(node)).collect();
+        let mut hosts: Vec<String> = self.missing(cluster).into_iter().map(|node| login(source, node)).collect();
         hosts.retain(|host| !given.contains(host));
         let mut absent = Vec::new();
         for failure in self.add(&hosts) {
@@ -284,6 +283,13 @@ impl Hosts {
         }
         Ok(surveys)
     }
+}
+
+/// The `[USER@]HOST` of a node.
+pub fn login(source: &Source, node: &Node) -> String {
+    let resolves = || block_on(Machine::local().run(&format!("getent hosts {}", quote(&node.name)), 30)).is_ok();
+    let host = source.note(&format!("ssh {}", node.name)).or_else(|| resolves().then_some(&node.name));
+    host.map_or(node.addresses[0].ip.to_string(), String::from)
 }
 
 /// `systemctl disable` also deletes aliases and the link to a unit in another directory, and disables the units of

@@ -2,8 +2,8 @@
 
 use smol::block_on;
 
+use crate::admin::voice::remark;
 use crate::cli::remote::{Dialogue, Machine, quote};
-use crate::cli::term::print_error;
 
 /// Only root may open the files, since flock(2) needs no more than a descriptor for reading.
 const PREPARE: &str = "mkdir -p -m 755 /run/quorate; (umask 077; cd /run/quorate; touch command.lock step.lock)";
@@ -38,7 +38,7 @@ impl Lock {
         let mut holder = block_on(machine.start(&script)).map_err(NoLock::Failed)?;
         let mut answer = block_on(holder.receive(ANSWER_S)).map_err(NoLock::Failed)?;
         if answer == "waiting" {
-            print_error(format_args!("Waiting for the last step of an interrupted command on {name}."));
+            remark(format_args!("Waiting for the last step of an interrupted command on {name}."));
             answer = block_on(holder.receive(STEP_WAIT_S + ANSWER_S)).map_err(NoLock::Failed)?;
         }
         match answer.as_str() {

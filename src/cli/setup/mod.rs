@@ -8,6 +8,7 @@ pub(super) mod checks;
 pub(super) mod consent;
 mod disk_tests;
 mod dlm_guard;
+mod goal;
 pub(super) mod hosts;
 mod joiners;
 pub(super) mod lock;
@@ -29,12 +30,14 @@ pub(super) mod storage;
 pub(super) mod survey;
 pub(super) mod system;
 pub(super) mod volumes;
+mod wishes;
 
 use std::fs;
 use std::path::Path;
 
 use super::config::{self, Loaded, differences, preview};
 use super::tasks;
+use crate::admin::voice;
 use crate::api::Exit;
 use crate::api::report::ConfigStatus;
 use crate::api::{Client, Failure};
@@ -42,19 +45,21 @@ use consent::{Consent, Ending};
 use hosts::{Hosts, Visit};
 use report::{Report, UNCHANGED, ask};
 
-pub use options::{SetupCommand, Start};
-pub use plan::{Goal, Origin, decide};
+pub use goal::{Goal, Origin};
+pub use options::SetupCommand;
+pub use plan::decide;
 pub(super) use ports::serve as serve_ports;
 pub use report::script;
 pub use source::{SOURCE, Source};
 pub use step::{Action, Format, Plan, Problem, Step};
 pub use survey::Survey;
+pub use wishes::{Start, Wishes};
 
 /// The time limit of a question to an agent.
 const ANSWER_S: u64 = 60;
 
-impl SetupCommand {
-    /// Runs the command on the standard streams.
+impl Wishes {
+    /// Runs `quorate setup`.
     pub fn run(mut self) -> Exit {
         let mut goal = Goal::default();
         let result = self.set_up(&mut goal);
@@ -198,7 +203,7 @@ impl SetupCommand {
                 }
                 report.print(&format!("Changes:\n  {}", lines.join("\n  ")));
             }
-            _ if self.dry_run && goal.is_new && !self.json => print!("{}", goal.source.without_secrets()),
+            _ if self.dry_run && goal.is_new && !self.json => voice::get().put(&goal.source.without_secrets()),
             _ => {}
         }
     }

@@ -2,6 +2,8 @@
 
 use argh::{ArgsInfo, FromArgs};
 
+use super::wishes::{Start, Wishes};
+use crate::api::Exit;
 use crate::ui::request::pause_s;
 
 /// Create a cluster from this machine and others, over ssh. If /etc/quorate/cluster.toml exists, apply that file to all
@@ -87,16 +89,40 @@ pub struct SetupCommand {
     pub json: bool,
 }
 
-/// When the agents start.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub enum Start {
-    /// In the running systems.
-    #[default]
-    Now,
-    /// By rebooting the machines that are not members yet.
-    Reboot,
-    /// With each machine's next boot.
-    Later,
+impl SetupCommand {
+    /// Runs the command on the standard streams.
+    pub fn run(self) -> Exit {
+        Wishes::from(self).run()
+    }
+}
+
+impl From<SetupCommand> for Wishes {
+    fn from(command: SetupCommand) -> Wishes {
+        Wishes {
+            hosts: command.hosts,
+            name: command.name,
+            network: command.network,
+            second_network: command.second_network,
+            data: command.data,
+            qdisk: command.qdisk,
+            gfs2: command.gfs2,
+            lvm: command.lvm,
+            service: command.service,
+            address: command.address,
+            xfs: command.xfs,
+            no_lvm: command.no_lvm,
+            no_file_system: command.no_file_system,
+            max_pause: command.max_pause,
+            remount: command.remount,
+            package: command.package,
+            is_off: command.is_off,
+            start: command.start,
+            output: command.output,
+            dry_run: command.dry_run,
+            yes: command.yes,
+            json: command.json,
+        }
+    }
 }
 
 /// Returns seconds.

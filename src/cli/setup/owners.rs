@@ -2,10 +2,9 @@
 //!
 //! A file system stores ids and no names. Only the node that has it mounted can tell which of them matter.
 
-use super::amend::node_of;
 use super::hosts::Hosts;
 use super::step::Plan;
-use super::survey::Survey;
+use super::survey::{Survey, node_of};
 use crate::cli::remote::quote;
 use crate::config::Cluster;
 use crate::config::service::{Kind, Service};

@@ -1,20 +1,20 @@
 //! From surveys and choices to problems and steps, without any I/O. A step is planned only where the survey shows
 //! that its result is missing, so a second run continues the first.
 
-use std::net::IpAddr;
-
-use super::amend::{self, node_of};
+use super::amend;
 use super::checks::{self, VERSION, has_other_key};
 use super::disk_tests::{self, DiskTests};
+use super::goal::{Goal, Origin};
 use super::joiners::Joiners;
-use super::options::{SetupCommand, Start};
 use super::propose::{self, Ask, Choices};
 use super::source::{SOURCE, Source};
 use super::step::{Action, Format, Plan};
 use super::storage::Storage;
+use super::survey::node_of;
 use super::survey::{Survey, digest, names};
 use super::system::{self, append};
 use super::volumes::{self, GFS2_OPTIONS};
+use super::wishes::{Start, Wishes};
 use super::{dlm_guard, multipath, numbering, outages};
 use crate::cli::remote::quote;
 use crate::cluster::Settings;
@@ -28,33 +28,8 @@ use crate::drv::mount::fstab::Line;
 /// The package that `repack.sh` builds.
 const REPACKED: &str = "/run/quorate-copy.deb";
 
-/// The starting point of a configuration.
-pub enum Origin {
-    /// The text of the existing file.
-    File(String),
-    /// Fresh keys for a new cluster and its quorum disk.
-    Keys([String; 2]),
-}
-
-/// The cluster that the machines are to become.
-#[derive(Default)]
-pub struct Goal {
-    /// The text of the configuration.
-    pub source: Source,
-    /// The text that this machine keeps, if that lacks the version of `source`.
-    pub(super) own_source: Option<Source>,
-    /// The configuration; `None` after a fatal problem.
-    pub cluster: Option<Box<Cluster>>,
-    pub(super) choices: Choices,
-    /// For each network, each machine's address in it.
-    pub(super) addresses: Vec<Vec<Option<IpAddr>>>,
-    pub(super) is_new: bool,
-    /// The nodes that are off, by the operator's word.
-    pub(in crate::cli) is_off: Vec<String>,
-}
-
 /// Decides on the configuration, and adds problems and steps to `plan`. The first machine is this one.
-pub fn decide(options: &SetupCommand, machines: &[Survey], origin: &Origin, ask: Ask<'_>, plan: &mut Plan) -> Goal {
+pub fn decide(options: &Wishes, machines: &[Survey], origin: &Origin, ask: Ask<'_>, plan: &mut Plan) -> Goal {
     checks::systems(options, machines, plan);
     let mut goal = match origin {
         Origin::Keys(keys) => {
@@ -109,7 +84,7 @@ pub fn decide(options: &SetupCommand, machines: &[Survey], origin: &Origin, ask:
     goal
 }
 
-fn amended(options: &SetupCommand, machines: &[Survey], mut source: Source, plan: &mut Plan) -> Goal {
+fn amended(options: &Wishes, machines: &[Survey], mut source: Source, plan: &mut Plan) -> Goal {
     amend::disk_names(machines, &mut source, plan);
     let Ok(cluster) = source.cluster() else { return Goal { source, ..Goal::default() } };
     secret_key(&cluster).unwrap_or_else(|why| plan.refuse(format!("{SOURCE}: {why}.")));
@@ -135,7 +110,7 @@ fn save(machine: &Survey, source: &Source) -> Option<String> {
 type Needs<'a> = &'a dyn Fn(&Survey) -> bool;
 
 struct Planner<'a> {
-    options: &'a SetupCommand,
+    options: &'a Wishes,
     machines: &'a [Survey],
     cluster: &'a Cluster,
     source: &'a Source,

@@ -12,6 +12,7 @@ use std::time::Duration;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 
+use super::probe::{BULK, arrival, port_name};
 use crate::api::Exit;
 
 const ROUND: Timespec = Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
@@ -19,19 +20,6 @@ const ROUND: Timespec = Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
 const ROUNDS_TO_REPORT: u32 = 40;
 const ROUNDS_MAX: u32 = 600;
 const BULK_BYTES: usize = 64 << 10;
-
-/// Stands for the name of a port in the probe that has carried `BULK_BYTES` in both directions.
-pub(super) const BULK: &str = "bulk";
-
-/// The name of a port in the first line.
-pub(super) fn port_name(protocol: &str, port: u16) -> String {
-    format!("{protocol} port {port}")
-}
-
-/// The name of a probe in the last line.
-pub(super) fn arrival(port_name: &str, from: IpAddr) -> String {
-    format!("{port_name}/{from}")
-}
 
 /// Runs the task.
 pub fn serve(arguments: &[&str]) -> Exit {

@@ -5,13 +5,11 @@
 
 use std::net::IpAddr;
 
-use super::amend::node_of;
 use super::checks::VERSION;
+use super::goal::Goal;
 use super::hosts::Hosts;
-use super::plan::Goal;
-use super::ports::{BULK, arrival, port_name};
 use super::step::Plan;
-use super::survey::Survey;
+use super::survey::{Survey, node_of};
 use super::system::opens_firewall;
 use crate::cli::remote::{Dialogue, Machine, quote};
 use crate::config::defaults::PORT;
@@ -126,4 +124,17 @@ async fn probe(hosts: &Hosts, goal: &Goal, network: usize, plan: &mut Plan) -> R
         prober.dialogue.finish(TIMEOUT_S).await?;
     }
     Ok(())
+}
+
+/// Stands for the name of a port in the probe that has carried 64 KiB in both directions.
+pub const BULK: &str = "bulk";
+
+/// The name of a port in the first line of `quorate child ports`.
+pub fn port_name(protocol: &str, port: u16) -> String {
+    format!("{protocol} port {port}")
+}
+
+/// The name of a probe in its last line.
+pub fn arrival(port_name: &str, from: IpAddr) -> String {
+    format!("{port_name}/{from}")
 }

@@ -2,12 +2,12 @@
 
 use std::net::IpAddr;
 
-use super::options::SetupCommand;
 use super::source::{SOURCE, Source};
 use super::step::Plan;
-use super::survey::{Survey, Volume, names, network};
+use super::survey::{Address, Survey, Volume, names, network};
+use super::wishes::Wishes;
+use crate::admin::voice::wrapped;
 use crate::cli::remote::quote;
-use crate::cli::term::wrapped;
 use crate::config::device::lun_of;
 
 /// A larger disk would be wasted as a quorum disk, and is not proposed for it.
@@ -105,7 +105,7 @@ pub(super) fn networks(machines: &[Survey]) -> Vec<String> {
 }
 
 /// Takes each choice from the command line, or else asks with a proposal.
-pub(super) fn choose(options: &SetupCommand, machines: &[Survey], ask: Ask<'_>, plan: &mut Plan) -> Choices {
+pub(super) fn choose(options: &Wishes, machines: &[Survey], ask: Ask<'_>, plan: &mut Plan) -> Choices {
     let name = options.name.clone().unwrap_or_else(|| insist(ask, "Name of the cluster", "my-cluster", &bad_name));
     bad_name(&name).into_iter().for_each(|why| plan.refuse(why));
     let (network, second_network) = choose_networks(options, machines, ask, plan);
@@ -189,12 +189,7 @@ fn with_prefix(text: &str) -> Option<(IpAddr, u8)> {
     (prefix <= if ip.is_ipv4() { 32 } else { 128 }).then_some((ip, prefix))
 }
 
-fn choose_networks(
-    options: &SetupCommand,
-    machines: &[Survey],
-    ask: Ask<'_>,
-    plan: &mut Plan,
-) -> (String, Option<String>) {
+fn choose_networks(options: &Wishes, machines: &[Survey], ask: Ask<'_>, plan: &mut Plan) -> (String, Option<String>) {
     // Behind a hypervisor's NAT all machines have one address, and it comes from DHCP.
     let flaws = |network: &String| {
         let all: Vec<_> = machines.iter().filter_map(|machine| machine.address_in(network)).collect();
@@ -242,12 +237,7 @@ fn check_network(chosen: String, machines: &[Survey], plan: &mut Plan) -> String
     chosen
 }
 
-fn choose_disks(
-    options: &SetupCommand,
-    machines: &[Survey],
-    ask: Ask<'_>,
-    choices: &mut Choices,
-) -> Result<(), String> {
+fn choose_disks(options: &Wishes, machines: &[Survey], ask: Ask<'_>, choices: &mut Choices) -> Result<(), String> {
     let (own, mut idle) = (&machines[0], disks(machines));
     idle.retain(|disk| !disk.busy);
     let shown = |name: &str| if own.volume(name).is_some() { own.title(name) } else { name.into() };
@@ -386,7 +376,7 @@ pub(super) fn write(
     for (id, machine) in (1..).zip(machines) {
         let addresses: Option<Vec<_>> = choices.networks().map(|network| machine.address_in(network)).collect();
         if let Some(addresses) = addresses {
-            source.add_node(id, machine, &addresses);
+            add_node(&mut source, id, machine, &addresses);
         }
     }
     // A later run on another node has to log in here, probably as the same user.
@@ -438,4 +428,14 @@ fn heuristic(chosen: &str, machines: &[Survey]) -> String {
         "\n# If the network splits, the nodes that reach the router keep running.\n\
          {off}[[qdisk.heuristic]]\n{off}kind = \"ping\"\n{off}target = \"{router}\"\n"
     )
+}
+
+/// Appends a node. `addresses` is not empty.
+pub(in crate::cli) fn add_node(source: &mut Source, id: usize, machine: &Survey, addresses: &[Address<'_>]) {
+    let list: Vec<_> = addresses.iter().map(|address| format!("\"{}/{}\"", address.ip, address.prefix)).collect();
+    let (name, list, mac) = (machine.name(), list.join(", "), addresses[0].mac);
+    source.0 += &format!("\n[[node]]\nid = {id}\nname = \"{name}\"\naddresses = [{list}]\nmac = \"{mac}\"\n");
+    // The id of a removed node must not be used again.
+    source.set_note("highest id", &id.to_string());
+    source.remember_host(name, &machine.host);
 }

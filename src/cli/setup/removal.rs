@@ -2,11 +2,11 @@
 
 use smol::block_on;
 
-use super::amend::node_of;
+use super::hosts::login;
 use super::source::Source;
 use super::step::Plan;
 use super::storage::is_portable;
-use super::survey::{self, Survey};
+use super::survey::{self, Survey, node_of};
 use crate::cli::remote::Machine;
 use crate::config::{Cluster, Node, change};
 
@@ -78,7 +78,7 @@ fn refusal(name: &str, visit: &Visit, is_said_off: bool) -> Option<String> {
 }
 
 fn visit(node: &Node, before: &Cluster, source: &Source) -> Result<Visit, String> {
-    let link = Machine::connect(&source.login(node))?;
+    let link = Machine::connect(&login(source, node))?;
     let machine = match block_on(survey::everything(&link, "", "")) {
         Ok(facts) => Survey::parse(link.name(), &facts),
         Err(why) => return Ok(Visit::Hangs(why)),

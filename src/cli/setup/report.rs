@@ -2,14 +2,13 @@
 
 use std::fmt;
 
-use super::amend::node_of;
 use super::propose::{self, Choices};
 use super::source::Source;
 use super::step::{Action, Problem, Step};
-use super::survey::{Survey, names};
+use super::survey::{Survey, names, node_of};
 use super::system;
+use crate::admin::voice::{self, remark, say};
 use crate::api::{Exit, Failure};
-use crate::cli::term::{print_error, print_text, prompt};
 use crate::config::Cluster;
 use crate::config::device::same_lun;
 use crate::ui::json::Json;
@@ -17,7 +16,7 @@ use crate::ui::messages::Count;
 
 pub(in crate::cli) const UNCHANGED: &str = "Nothing was changed.";
 
-/// Prints to standard output.
+/// Tells the operator.
 pub(in crate::cli) struct Report {
     pub json: bool,
 }
@@ -25,14 +24,16 @@ pub(in crate::cli) struct Report {
 /// Asks on the terminal. An empty answer accepts the proposal.
 pub(in crate::cli) fn ask(question: &str, proposal: &str) -> String {
     let shown = if proposal.is_empty() { String::new() } else { format!(" [{proposal}]") };
-    Some(prompt(&format!("{question}{shown}: "))).filter(|answer| !answer.is_empty()).unwrap_or(proposal.into())
+    Some(voice::get().ask(&format!("{question}{shown}: ")))
+        .filter(|answer| !answer.is_empty())
+        .unwrap_or(proposal.into())
 }
 
 impl Report {
     /// Prints a paragraph, except in JSON.
     pub fn print(&self, text: &str) {
         if !self.json {
-            print_text(text);
+            say(text);
         }
     }
 
@@ -46,7 +47,7 @@ impl Report {
                 json.text("text", text)?;
                 members(json)
             });
-            print!("{line}");
+            voice::get().put(&line);
         }
     }
 
@@ -151,7 +152,7 @@ impl Report {
                 (exit, UNCHANGED.into())
             }
             Err((exit, text)) => {
-                print_error(format_args!("{tool}: {text}"));
+                remark(format_args!("{tool}: {text}"));
                 return exit;
             }
         };
@@ -175,7 +176,7 @@ impl Report {
             self.print(&format!("{number:2}. {} ({})", step.text, names.join(", ")));
             if with_commands && !self.json {
                 // Not wrapped, so that they can be copied.
-                script.lines().for_each(|line| println!("      {line}"));
+                script.lines().for_each(|line| voice::get().put(&format!("      {line}\n")));
             }
             self.object("plan", &step.text, &|json| {
                 json.number("step", number)?;

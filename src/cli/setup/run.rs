@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use super::goal::Goal;
 use super::hosts::Hosts;
-use super::plan::Goal;
 use super::report::Report;
 use super::source::SOURCE;
 use super::step::{Action, Plan, Problem, Step};
@@ -11,7 +11,7 @@ use super::storage::Storage;
 use super::survey::Survey;
 use super::volumes::{self, NewFileSystem, Volumes};
 use super::{disk_tests, lock, outages};
-use crate::cli::disk::check_disk;
+use crate::cli::disk::check_disk::check::check;
 use crate::cli::rolling::{Round, Task};
 use crate::cli::tasks;
 
@@ -183,7 +183,7 @@ fn expect_format(expected: Option<&Step>, hosts: &Hosts, goal: &Goal) -> Result<
 
 /// Tests the reservations, and puts the settings that the disk needs into a new configuration.
 fn test_disk(disk: &str, is_blank: bool, hosts: &Hosts, goal: &mut Goal, report: &Report) -> Result<(), String> {
-    let result = check_disk::check(disk, &hosts.links[1], !is_blank).map_err(|(_, why)| why)?;
+    let result = check(disk, &hosts.links[1], !is_blank).map_err(|(_, why)| why)?;
     // After a write to a disk, udev reads its partitions again, and their devices vanish meanwhile.
     tasks::all(hosts.links[..2].iter().map(async |link| link.run("udevadm settle --timeout 30", 60).await));
     let verdict = result.verdict();

@@ -2,14 +2,10 @@
 //!
 //! Choices that are no business of the agent are kept in comments that begin with `# setup:`, called notes.
 
-use smol::block_on;
-
-use super::survey::{Address, Survey};
 use crate::cli::config::{self, meta_data, set_value};
-use crate::cli::remote::{Machine, quote};
+use crate::config::Cluster;
 use crate::config::schema::text;
 use crate::config::show::KEY_SET;
-use crate::config::{Cluster, Node};
 
 /// The path of the text on every node.
 pub const SOURCE: &str = "/etc/quorate/cluster.toml";
@@ -28,13 +24,6 @@ impl Source {
     pub(in crate::cli) fn note(&self, key: &str) -> Option<&str> {
         let start = format!("# setup: {key} = ");
         self.0.lines().find_map(|line| line.strip_prefix(&start)).map(str::trim)
-    }
-
-    /// The `[USER@]HOST` of a node.
-    pub fn login(&self, node: &Node) -> String {
-        let resolves = || block_on(Machine::local().run(&format!("getent hosts {}", quote(&node.name)), 30)).is_ok();
-        let host = self.note(&format!("ssh {}", node.name)).or_else(|| resolves().then_some(&node.name));
-        host.map_or(node.addresses[0].ip.to_string(), String::from)
     }
 
     /// Replaces a note, or adds it below the others.
@@ -71,16 +60,6 @@ impl Source {
             None => lines.insert(or_before, line),
         }
         self.0 = lines.join("\n") + "\n";
-    }
-
-    /// Appends a node. `addresses` is not empty.
-    pub(in crate::cli) fn add_node(&mut self, id: usize, machine: &Survey, addresses: &[Address<'_>]) {
-        let list: Vec<_> = addresses.iter().map(|address| format!("\"{}/{}\"", address.ip, address.prefix)).collect();
-        let (name, list, mac) = (machine.name(), list.join(", "), addresses[0].mac);
-        self.0 += &format!("\n[[node]]\nid = {id}\nname = \"{name}\"\naddresses = [{list}]\nmac = \"{mac}\"\n");
-        // The id of a removed node must not be used again.
-        self.set_note("highest id", &id.to_string());
-        self.remember_host(name, &machine.host);
     }
 
     pub(in crate::cli) fn remember_host(&mut self, node: &str, host: &str) {

@@ -6,7 +6,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use sha2::{Digest, Sha256};
 
 use crate::api::report::{ConfigStatus, Gate, NodeState, Nodes};
+use crate::base::mac;
 use crate::cli::remote::{Machine, quote};
+use crate::config::Node;
 use crate::config::{Cluster, blob, device};
 use crate::drv::disk::wwid;
 use crate::drv::mount::fstab::{self, Line};
@@ -272,6 +274,18 @@ impl Volume<'_> {
 /// Whether a word from a disk or a machine means nothing but itself in a shell, in /etc/fstab and in a TOML string.
 pub(in crate::cli) fn is_plain(word: &str) -> bool {
     !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte))
+}
+
+/// The node that a machine is, by its name, or else its MAC address, or else its IP address.
+pub(in crate::cli) fn node_of<'a>(cluster: &'a Cluster, machine: &Survey) -> Option<&'a Node> {
+    let find = |is_it: &dyn Fn(&Node) -> bool| cluster.nodes.iter().find(|node| is_it(node));
+    find(&|node| node.name == machine.name())
+        .or_else(|| find(&|node| has_mac(machine, node)))
+        .or_else(|| find(&|node| machine.address(node.addresses[0].ip).is_some()))
+}
+
+pub(super) fn has_mac(machine: &Survey, node: &Node) -> bool {
+    node.mac.is_some_and(|mac| machine.has(&format!("mac {}", mac::text(mac))))
 }
 
 /// The SHA-256 digest of the text in hexadecimal, as `sha256sum` prints it.

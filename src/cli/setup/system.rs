@@ -1,8 +1,7 @@
 //! Fits a node into its operating system: package manager, firewall, SELinux, LVM, and the start of the agent.
 
-use super::amend::node_of;
 use super::step::{Action, Plan};
-use super::survey::{Survey, names, network};
+use super::survey::{Survey, names, network, node_of};
 use crate::base::mac;
 use crate::cli::remote::quote;
 use crate::config::service::Kind;

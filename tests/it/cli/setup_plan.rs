@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 
 use argh::FromArgs;
-use quorate::cli::setup::{Goal, Origin, Plan, SetupCommand, Step, Survey, decide, script};
+use quorate::cli::setup::{Goal, Origin, Plan, SetupCommand, Step, Survey, Wishes, decide, script};
 use quorate::cluster::Settings;
 use quorate::config::blob;
 use sha2::{Digest, Sha256};
@@ -110,7 +110,8 @@ impl World {
     }
 
     fn decide(&self, arguments: &str) -> (Goal, Plan) {
-        let options = SetupCommand::from_args(&["setup"], &arguments.split_whitespace().collect::<Vec<_>>()).unwrap();
+        let command = SetupCommand::from_args(&["setup"], &arguments.split_whitespace().collect::<Vec<_>>());
+        let options = Wishes::from(command.unwrap());
         let origin = self.file.clone().map_or(Origin::Keys(["a1", "b2"].map(|byte| byte.repeat(32))), Origin::File);
         let mut plan = Plan::default();
         (decide(&options, &self.surveys(), &origin, &|_, proposal| proposal.into(), &mut plan), plan)
@@ -144,7 +145,7 @@ fn a_question_is_repeated_after_a_wrong_answer() {
         answers.borrow_mut().next().expect(question).into()
     };
     let (origin, mut plan) = (Origin::Keys(["a1", "b2"].map(|byte| byte.repeat(32))), Plan::default());
-    let goal = decide(&SetupCommand::default(), &World::new("").surveys(), &origin, &ask, &mut plan);
+    let goal = decide(&Wishes::default(), &World::new("").surveys(), &origin, &ask, &mut plan);
     assert!(!plan.is_refused() && answers.borrow_mut().next().is_none(), "{:?}", plan.problems);
     assert_eq!(goal.cluster.unwrap().name, "shop");
     for reason in ["`a b` is not", "`web` is not a network", "/dev/sdx is not a disk", "`10.0.0.50` is not"] {

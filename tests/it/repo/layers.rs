@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Each module with the modules that it may name. `lib.rs` and `main.rs` may name all.
-const ARROWS: [(&str, &[&str]); 15] = [
+const ARROWS: [(&str, &[&str]); 16] = [
     ("base", &[]),
     ("wire", &["base", "disk"]),
     ("disk", &["base", "config"]),
@@ -20,9 +20,24 @@ const ARROWS: [(&str, &[&str]); 15] = [
     ("api", &["drv"]),
     ("ui", &["api", "base", "disk", "scsi", "config", "cluster", "health", "heuristics", "drv"]),
     ("resource", &["base", "config", "drv"]),
+    ("admin", &["api", "base", "disk", "scsi", "config", "cluster", "health", "heuristics", "drv", "ui", "resource"]),
     (
         "cli",
-        &["api", "base", "disk", "scsi", "config", "cluster", "health", "heuristics", "trial", "drv", "ui", "resource"],
+        &[
+            "admin",
+            "api",
+            "base",
+            "disk",
+            "scsi",
+            "config",
+            "cluster",
+            "health",
+            "heuristics",
+            "trial",
+            "drv",
+            "ui",
+            "resource",
+        ],
     ),
     (
         "agent",

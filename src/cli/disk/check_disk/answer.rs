@@ -63,3 +63,14 @@ impl Display for Answer {
         }
     }
 }
+
+/// The longest wait for a line, in either direction.
+pub const SILENCE_S: u64 = 120;
+
+/// The commands that remove all keys and the reservation.
+pub fn how_to_clear(name: &str) -> String {
+    format!(
+        "If no machine uses the disk, remove them with `quorate pr register {name} --key 1 --force` and `quorate pr \
+         clear {name} --key 1 --force`"
+    )
+}

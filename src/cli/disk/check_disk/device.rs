@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use rustix::io::Errno;
 
+use super::check::device_of;
 use crate::api::Exit;
 use crate::api::{Failure, socket};
 use crate::base::CRC32C;
@@ -16,7 +17,6 @@ use crate::disk::signature::{PROBE_BYTES, Signature, at_start};
 use crate::drv::disk::block::{Access, AlignedBuf, BlockError, BlockFile, Doing};
 use crate::drv::disk::nvme::NvmeDisk;
 use crate::drv::disk::{scan, wwid};
-use crate::drv::os::boot::{DeviceName, resolve_device};
 use crate::drv::{EmuDisk, SgDisk};
 use crate::scsi::target::Request;
 use crate::scsi::{PrError, PrOutcome};
@@ -238,22 +238,6 @@ impl Device {
 /// An I/O error as the result of the command.
 pub fn failure(error: BlockError) -> Failure {
     (Exit::Device, error.to_string())
-}
-
-/// The device of a named disk. For a multipath map it is one working path, since a registration covers only one.
-pub fn locate(name: &str) -> Result<PathBuf, Failure> {
-    let found = resolve_device(name).and_then(|path| path.map(std::fs::canonicalize).transpose());
-    let path = found.map_err(|error| (Exit::Device, error.to_string()))?.ok_or_else(|| {
-        (Exit::Device, format!("{} ({name}). Attach the same disk to both machines", DeviceName::of(name).missing()))
-    })?;
-    let Some(map) = scan::multipath_map(&path) else { return Ok(path) };
-    let works = |unit: &PathBuf| wwid::attribute(unit, "device/state").as_deref() == Some("running");
-    let found = scan::units(&path).into_iter().find(works);
-    found.map(device_of).ok_or((Exit::Device, format!("the dm-multipath map {map} has no working SCSI path")))
-}
-
-fn device_of(dir: PathBuf) -> PathBuf {
-    Path::new("/dev").join(dir.file_name().unwrap_or_default())
 }
 
 /// Is this a data disk of an agent on this machine? Fails if one does not say.

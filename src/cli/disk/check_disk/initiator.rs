@@ -8,8 +8,9 @@ use std::io;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 
-use super::answer::Answer;
-use super::device::{BLOCK_AT, BLOCK_BYTES, Device, failure, locate};
+use super::answer::{Answer, SILENCE_S, how_to_clear};
+use super::check::locate;
+use super::device::{BLOCK_AT, BLOCK_BYTES, Device, failure};
 use crate::api::Exit;
 use crate::api::Failure;
 use crate::base::PrKey;
@@ -18,8 +19,6 @@ use crate::drv::sys;
 use crate::scsi::target::Request;
 use crate::scsi::{Held, PrCommand, PrError, PrReply};
 
-/// The longest wait for a line, in either direction.
-pub const SILENCE_S: u64 = 120;
 /// The names of the keys and marks of a run.
 const NAMES: [&str; 3] = ["A", "B", "C"];
 /// The top 16 bits of all keys of this command.
@@ -66,14 +65,6 @@ pub fn serve(args: &[&str]) -> Exit {
 
 fn send(answer: &Answer) {
     println!("{}", serde_json::to_string(answer).unwrap_or_default());
-}
-
-/// The commands that remove all keys and the reservation.
-pub fn how_to_clear(name: &str) -> String {
-    format!(
-        "If no machine uses the disk, remove them with `quorate pr register {name} --key 1 --force` and `quorate pr \
-         clear {name} --key 1 --force`"
-    )
 }
 
 /// The next request. The sender waits for each answer, so no line is ever left in the buffer that `poll` cannot see.

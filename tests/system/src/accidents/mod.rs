@@ -18,9 +18,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use argh::FromArgs;
 use fs_err as fs;
-use quorate::cli::setup::{Origin, Plan, SetupCommand, Survey, decide};
+use quorate::cli::setup::{Origin, Plan, Survey, Wishes, decide};
 use quorate::config::schema::text;
 use quorate_lab::containers::{Containers, System};
 use quorate_lab::machines::Machines;
@@ -199,7 +198,7 @@ fn file_of_setup(node_count: u8, has_ping: bool) -> Result<String> {
         Survey::parse(&host, &facts)
     };
     let surveys: Vec<_> = (1..=node_count).map(survey).collect();
-    let options = SetupCommand::from_args(&["setup"], &["--no-file-system"]).map_err(|exit| anyhow!(exit.output))?;
+    let options = Wishes { no_file_system: true, ..Wishes::default() };
     let keys = Origin::Keys(["a1", "b2"].map(|byte| byte.repeat(32)));
     let goal = decide(&options, &surveys, &keys, &|_, proposal| proposal.into(), &mut Plan::default());
     Ok(goal.source.0.replace("wwid:naa.b", "data1/disk"))

@@ -1,0 +1,131 @@
+//! The commands of `quorate cluster` that have a plan.
+
+use crate::api::Exit;
+use crate::cli::manage::{cluster, restart, secret};
+use crate::cli::rolling::TIMEOUT_S;
+
+planned! {
+    /// Stop all services, unmount the shared file systems, and stop the agents of all nodes. The machines keep running.
+    /// For one node, run `systemctl stop quorate` there.
+    #[argh(subcommand, name = "stop")]
+    StopCluster {}
+}
+
+planned! {
+    /// Start the agents, and wait for the shared file systems and the services.
+    #[argh(subcommand, name = "start")]
+    StartCluster {}
+}
+
+planned! {
+    /// Destroy the cluster permanently. The nodes forget it, and the reservations are cleared. No file system is
+    /// erased.
+    #[argh(subcommand, name = "destroy", example = "quorate cluster destroy my-cluster")]
+    DestroyCluster {
+        /// the name of the cluster; without it the command asks for the name
+        #[argh(positional)]
+        name: Option<String>,
+    }
+}
+
+planned! {
+    /// Replace the cluster secret, which the nodes use to sign their messages. No node restarts.
+    #[argh(subcommand, name = "new-secret")]
+    NewSecret {}
+}
+
+/// Defines a command that takes one node after the other.
+macro_rules! rolling {
+    ($command:ident, $name:tt, $reboots:expr, $help:tt) => {
+        planned! {
+            #[doc = $help]
+            #[argh(subcommand, name = $name, error_code(7, "a node was not back in time"))]
+            $command {
+                /// only these machines, as HOST or USER@HOST (default: all nodes)
+                #[argh(positional, arg_name = "host")]
+                hosts: Vec<String>,
+                /// a shell command to run as root on each machine, before its restart
+                #[argh(option)]
+                before: Option<String>,
+                /// seconds that each step may take (default 900)
+                #[argh(option, default = "TIMEOUT_S")]
+                timeout: u64,
+            }
+        }
+
+        impl $command {
+            /// Runs the command on the standard streams.
+            pub fn run(&self) -> Exit {
+                self.options().run(concat!("quorate cluster ", $name), |options| {
+                    restart::in_turn(options, &self.hosts, self.before.as_deref(), $reboots, self.timeout)
+                })
+            }
+        }
+    };
+}
+
+rolling!(
+    RestartCluster,
+    "restart",
+    false,
+    "Restart the agents, one after the other. The command waits until the cluster is healthy after each node, and \
+     stops at the first problem."
+);
+rolling!(RebootCluster, "reboot", true, "Reboot the machines, one after the other, as for a new kernel.");
+
+planned! {
+    /// Install a new package of quorate on one node after the other, and restart each agent. Nodes that run the package
+    /// already are left alone.
+    #[argh(subcommand, name = "upgrade", example = "quorate cluster upgrade ./quorate.deb ./cockpit-quorate.deb")]
+    UpgradeCluster {
+        /// the .deb or .rpm of quorate, on this machine
+        #[argh(positional)]
+        package: String,
+        /// more packages, such as the web UI; each is installed on the nodes that have an earlier version of it
+        #[argh(positional)]
+        more: Vec<String>,
+        /// reboot each machine, instead of restarting its agent
+        #[argh(switch)]
+        reboot: bool,
+        /// seconds that each step may take (default 900)
+        #[argh(option, default = "TIMEOUT_S")]
+        timeout: u64,
+    }
+}
+
+impl StopCluster {
+    /// Runs the command on the standard streams.
+    pub fn run(&self) -> Exit {
+        self.options().run("quorate cluster stop", cluster::stop_all)
+    }
+}
+
+impl StartCluster {
+    /// Runs the command on the standard streams.
+    pub fn run(&self) -> Exit {
+        self.options().run("quorate cluster start", cluster::start_all)
+    }
+}
+
+impl DestroyCluster {
+    /// Runs the command on the standard streams.
+    pub fn run(&self) -> Exit {
+        self.options().run("quorate cluster destroy", |options| cluster::destroy_named(options, self.name.as_deref()))
+    }
+}
+
+impl NewSecret {
+    /// Runs the command on the standard streams.
+    pub fn run(&self) -> Exit {
+        self.options().run("quorate cluster new-secret", secret::replace)
+    }
+}
+
+impl UpgradeCluster {
+    /// Runs the command on the standard streams.
+    pub fn run(&self) -> Exit {
+        self.options().run("quorate cluster upgrade", |options| {
+            restart::upgrade(options, &self.package, &self.more, self.reboot, self.timeout)
+        })
+    }
+}
