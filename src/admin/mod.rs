@@ -1,4 +1,12 @@
 //! L5: the logic of an administrator's operations. It knows no command line, and speaks only through a [`voice::Voice`].
+//!
+//! Each part uses only those before it: `voice`, `wait`, `text`, `machines`, `prepare`, `change`, `run`, `operations`.
 
+pub mod change;
+pub mod machines;
+pub mod operations;
+pub mod prepare;
+pub mod run;
+pub mod text;
 pub mod voice;
 pub(crate) mod wait;

@@ -8,7 +8,7 @@ use argh::{ArgsInfo, FromArgs};
 use super::disk::check_disk::initiator;
 use super::disk::pr;
 use super::term::finish;
-use super::{cluster_test, fstab, setup};
+use super::{cluster_test, fstab, ports};
 use crate::api::report::{Nodes, Services};
 use crate::api::{Client, Exit, Failure, socket};
 use crate::base::ClusterId;
@@ -93,7 +93,7 @@ impl ChildCommand {
                 return exit_of("guard the new devices", client::announce_devices(&socket::path(socket::NAME)));
             }
             ["lift-guards"] => return exit_of("make the devices of services writable again", lift_guards()),
-            ["ports", ref arguments @ ..] => return setup::serve_ports(arguments),
+            ["ports", ref arguments @ ..] => return ports::serve(arguments),
             ["has-no-keys", device] => return pr::has_no_keys(device.as_ref()),
             [task @ ("own-keys" | "clear-keys"), device, cluster] if let Ok(id) = cluster.parse() => {
                 return finish("quorate", pr::own_keys(device.as_ref(), ClusterId(id), task == "clear-keys"));

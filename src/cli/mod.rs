@@ -22,17 +22,14 @@ pub mod control;
 pub mod disk;
 mod fstab;
 pub mod help;
-mod manage;
 pub(crate) mod mount;
 mod nouns;
 mod operations;
-pub(crate) mod remote;
+mod ports;
 mod report;
 pub mod rhcs;
-mod rolling;
 pub mod setup;
 pub(crate) mod system;
-mod tasks;
 mod term;
 
 use std::ffi::OsString;
@@ -194,7 +191,8 @@ pub fn parse(args: &[&str]) -> Result<Command, argh::EarlyExit> {
     // `config new` is the part of `setup` that writes the file.
     if let ["config", "new", rest @ ..] = &args[..] {
         let has_output = rest.iter().any(|word| ["-o", "--output"].contains(word));
-        args = [if has_output { &["setup"][..] } else { &["setup", "-o", setup::SOURCE] }, rest].concat();
+        args = [if has_output { &["setup"][..] } else { &["setup", "-o", crate::admin::text::source::SOURCE] }, rest]
+            .concat();
     }
     let line = args.join(" ");
     let (first, _) = words::split_as_old(&line);

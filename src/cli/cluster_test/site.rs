@@ -10,11 +10,11 @@ use std::time::Duration;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 
+use crate::admin::change::running;
 use crate::api::reply::TestFacts;
 use crate::api::report::Status;
 use crate::api::{Client, Exit, Failure};
 use crate::base::{CRC32C, Key, NodeId};
-use crate::cli::config::running;
 use crate::config::Cluster;
 use crate::config::mount::uses_dlm;
 use crate::config::service::Kind;

@@ -4,25 +4,8 @@
 //! its version did not increase.
 
 mod apply;
-mod apply_command;
-mod difference;
-mod disks;
 mod edit;
-mod edit_command;
-mod file;
-mod import;
-mod load;
-pub(super) mod meta_data;
 mod password;
-mod preview;
-pub(super) mod running;
-mod services;
-mod take_back;
-mod trial;
-pub(super) mod version;
-mod warnings;
-pub(super) mod working_directory;
-mod xml;
 
 use std::fmt::Display;
 use std::fs::File;
@@ -31,25 +14,18 @@ use std::path::PathBuf;
 
 use argh::{ArgsInfo, FromArgs};
 
-use self::difference::{Changes, version_stands};
-use self::load::load_for_use;
 use super::control::ask::ask;
 use super::term::{print_error, print_text};
+use crate::admin::change::apply::examine;
+use crate::admin::change::{running, version};
+use crate::admin::text::difference::{Changes, differences, version_stands};
+use crate::admin::text::file::{self, INSTALLED};
+use crate::admin::text::import::{Given, import};
+use crate::admin::text::load::{load_and_warn, load_for_use};
+use crate::admin::text::services;
 use crate::api::{Client, Exit, Failure};
 use crate::config::show;
 use crate::ui::messages::Count;
-
-pub(super) use apply::is_made_by_setup;
-pub use difference::differences;
-pub use edit::edit;
-pub(super) use edit::set_value;
-pub use file::{FileError, Loaded, load};
-pub(super) use file::{INSTALLED, new_key, write};
-pub use import::{Given, Imported, import};
-pub(super) use load::load_and_warn;
-pub use preview::{missing_resources, preview};
-pub use services::warnings;
-pub use warnings::unfit_for_image;
 
 /// Write, check, compare and apply configurations.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -68,10 +44,10 @@ enum Subcommand {
     Show(Show),
     Diff(Diff),
     Import(Import),
-    Apply(apply_command::Apply),
+    Apply(apply::Apply),
     Status(Status),
     Password(password::Password),
-    Edit(edit_command::Edit),
+    Edit(edit::Edit),
 }
 
 impl ConfigCommand {
@@ -147,7 +123,7 @@ impl Check {
             }
         }
         if self.running {
-            apply::examine(self.socket.as_deref(), path, &loaded)?;
+            examine(self.socket.as_deref(), path, &loaded)?;
         }
         let cluster = &loaded.cluster;
         let on_network = cluster.nodes.iter().flat_map(|node| &node.addresses).any(|address| !address.ip.is_loopback());

@@ -4,12 +4,12 @@ use std::fs;
 
 use smol::block_on;
 
+use crate::admin::change::running;
+use crate::admin::machines::hosts::login;
+use crate::admin::machines::remote::{Machine, quote};
+use crate::admin::text::source::{SOURCE, Source};
 use crate::api::report::{CommittedView, Nodes};
 use crate::api::{Client, Exit, Failure};
-use crate::cli::config::running;
-use crate::cli::remote::{Machine, quote};
-use crate::cli::setup::hosts::login;
-use crate::cli::setup::{SOURCE, Source};
 use crate::cli::term::print_error;
 
 /// Longer than `confirm-off` waits for its turn.

@@ -4,10 +4,10 @@ use argh::{ArgsInfo, FromArgs};
 
 use super::membership::{show_consequences, submit};
 use super::show::ServicesCommand;
+use crate::admin::run::working_directory;
 use crate::admin::wait::{DONE_WITHIN_S, Wait};
 use crate::api::{Client, Exit, Failure, Reply};
 use crate::base::directives::Verb;
-use crate::cli::config::working_directory;
 use crate::cli::term::{confirm, finish, print_text};
 use crate::ui::query::SocketQuery;
 use crate::ui::request::{Request, ServiceCommand};

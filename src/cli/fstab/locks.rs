@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
+use crate::admin::text::file::INSTALLED;
 use crate::api::{Exit, Failure};
-use crate::cli::config::INSTALLED;
 use crate::config::blob;
 use crate::config::device::lun_of;
 use crate::config::mount::is_without_dlm;

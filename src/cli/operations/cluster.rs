@@ -1,8 +1,8 @@
 //! The commands of `quorate cluster` that have a plan.
 
+use crate::admin::operations::{cluster, restart, secret};
+use crate::admin::run::rolling::TIMEOUT_S;
 use crate::api::Exit;
-use crate::cli::manage::{cluster, restart, secret};
-use crate::cli::rolling::TIMEOUT_S;
 
 planned! {
     /// Stop all services, unmount the shared file systems, and stop the agents of all nodes. The machines keep running.

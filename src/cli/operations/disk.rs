@@ -1,7 +1,7 @@
 //! `quorate disk add` and `remove`.
 
+use crate::admin::operations::disk;
 use crate::api::Exit;
-use crate::cli::manage::disk;
 
 planned! {
     /// Add a shared disk to the cluster, so that fencing covers it. Attach the disk to all nodes first. The command

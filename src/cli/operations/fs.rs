@@ -1,8 +1,8 @@
 //! `quorate fs create`, `grow` and `check`.
 
 use super::size;
+use crate::admin::operations::{fs_check, fs_create, fs_grow};
 use crate::api::Exit;
-use crate::cli::manage::{fs_check, fs_create, fs_grow};
 
 planned! {
     /// Create a GFS2 file system on a new logical volume in a shared volume group, and mount it on all nodes. Only

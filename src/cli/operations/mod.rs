@@ -22,10 +22,10 @@ macro_rules! planned {
         }
 
         impl $command {
-            fn options(&self) -> crate::cli::manage::session::Options<'_> {
+            fn options(&self) -> crate::admin::operations::session::Options<'_> {
                 let Self { dry_run, yes, json, .. } = *self;
-                let consent = crate::cli::setup::consent::Consent { dry_run, yes, json };
-                crate::cli::manage::session::Options { consent, is_off: &self.is_off }
+                let consent = crate::admin::run::consent::Consent { dry_run, yes, json };
+                crate::admin::operations::session::Options { consent, is_off: &self.is_off }
             }
         }
     };

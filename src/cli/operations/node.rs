@@ -1,7 +1,7 @@
 //! `quorate node add` and `remove`.
 
+use crate::admin::operations::node;
 use crate::api::Exit;
-use crate::cli::manage::node;
 
 planned! {
     /// Add machines to the cluster. Each gets quorate, the shared file systems of the other nodes, and a journal in

@@ -14,18 +14,18 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use argh::{ArgsInfo, FromArgs};
 
-use super::config::running;
-use super::remote::{Machine, quote};
-use super::setup::{SOURCE, Source};
-use super::tasks;
+use self::findings::Findings;
 use super::term::{finish, print_error, print_text};
+use crate::admin::change::running;
+use crate::admin::machines::hosts::login;
+use crate::admin::machines::remote::{Machine, quote};
+use crate::admin::machines::tasks;
+use crate::admin::text::source::{SOURCE, Source};
 use crate::api::{Client, Exit, Failure};
-use crate::cli::setup::hosts::login;
 use crate::config::{Cluster, blob};
 use crate::drv::net::udp;
 use crate::drv::os::clock;
 use crate::ui::date::Date;
-use findings::Findings;
 
 /// The compiled configuration of a machine with the package.
 const INSTALLED: &str = "/etc/quorate/config";

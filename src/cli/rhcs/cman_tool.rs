@@ -3,13 +3,15 @@
 use std::process::ExitCode;
 
 use super::options::{Options, code, refuse, waited};
+use crate::admin::change::apply::is_made_by_setup;
+use crate::admin::prepare::wishes::Start;
+use crate::admin::text::source::SOURCE;
 use crate::api::report::{Node, NodeState, Nodes};
 use crate::api::{Client, Exit};
 use crate::base::nearest::{Meant, nearest};
-use crate::cli::config::is_made_by_setup;
 use crate::cli::control::membership::{FENCED_WITHIN_S, FenceCommand, LeaveCommand};
 use crate::cli::control::{ask, wait};
-use crate::cli::setup::{SOURCE, SetupCommand, Start};
+use crate::cli::setup::SetupCommand;
 use crate::ui::query::{CMAN_TOOL, Goal};
 
 const TOOL: &str = "cman_tool";

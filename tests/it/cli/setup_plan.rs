@@ -3,7 +3,13 @@
 use std::cell::RefCell;
 
 use argh::FromArgs;
-use quorate::cli::setup::{Goal, Origin, Plan, SetupCommand, Step, Survey, Wishes, decide, script};
+use quorate::admin::machines::step::{Plan, Step};
+use quorate::admin::machines::survey::Survey;
+use quorate::admin::operations::plan::decide;
+use quorate::admin::prepare::goal::{Goal, Origin};
+use quorate::admin::prepare::wishes::Wishes;
+use quorate::admin::run::report::script;
+use quorate::cli::setup::SetupCommand;
 use quorate::cluster::Settings;
 use quorate::config::blob;
 use sha2::{Digest, Sha256};

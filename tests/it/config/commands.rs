@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use quorate::cli::config::differences;
+use quorate::admin::text::difference::differences;
 use quorate::config::schema::text;
 use quorate::config::show;
 

@@ -1,7 +1,8 @@
 //! `quorate config import`.
 
+use quorate::admin::text::difference::differences;
+use quorate::admin::text::import::{Given, Imported};
 use quorate::api::Exit;
-use quorate::cli::config::{self, Given, Imported, differences};
 use quorate::config::Cluster;
 use quorate::config::schema::text;
 
@@ -15,7 +16,7 @@ fn strings(args: &[&str]) -> Vec<String> {
 }
 
 fn import(text: impl AsRef<[u8]>, given: &Given<'_>) -> Result<Imported, (Exit, String)> {
-    config::import(&mut text.as_ref(), given)
+    quorate::admin::text::import::import(&mut text.as_ref(), given)
 }
 
 fn reported(imported: &Imported) -> String {
@@ -44,7 +45,7 @@ fn an_imported_address_gets_the_prefix_of_the_nodes_network() {
     let conf = r#"<cluster name="c"><clusternodes><clusternode name="a" nodeid="1"/></clusternodes>
         <rm><service name="s"><ip address="10.0.3.9"/><ip address="10.0.4.9"/></service></rm></cluster>"#;
     let given = Given { address: &["a=10.0.0.1:5405/22".into()], ..Given::default() };
-    let toml = quorate::cli::config::import(&mut conf.as_bytes(), &given).unwrap().toml;
+    let toml = quorate::admin::text::import::import(&mut conf.as_bytes(), &given).unwrap().toml;
     assert!(toml.contains("10.0.3.9/22") && toml.contains("10.0.4.9/24"), "{toml}");
 }
 

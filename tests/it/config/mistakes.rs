@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use quorate::cli::config::unfit_for_image;
+use quorate::admin::text::warnings::unfit_for_image;
 use quorate::config::schema::text;
 
 use crate::config::commands::{quorate, write};

@@ -3,9 +3,11 @@
 
 use std::assert_matches;
 
+use quorate::admin::change::preview::{missing_resources, preview};
+use quorate::admin::text::difference::differences;
+use quorate::admin::text::services::warnings;
 use quorate::api::report::Services;
 use quorate::base::limits::{ALL_RESOURCES_MAX, BLOB_BYTES_MAX, NODES_MAX, SERVICES_MAX};
-use quorate::cli::config::{differences, missing_resources, preview, warnings};
 use quorate::config::schema::text;
 use quorate::config::{Cluster, blob, show};
 use serde_json::json;

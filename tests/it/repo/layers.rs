@@ -187,6 +187,23 @@ fn check_imports(files: Vec<(String, String)>) -> usize {
     all.values().flatten().count()
 }
 
+/// The parts of `admin`. Each may name only those before it.
+const ADMIN: [&str; 8] = ["voice", "wait", "text", "machines", "prepare", "change", "run", "operations"];
+
+#[test]
+fn admin_keeps_its_order_and_never_prints() {
+    let rank = |part: &str| ADMIN.iter().position(|other| *other == part).unwrap();
+    for (path, code) in code_of("admin").iter().filter(|(path, _)| path.ends_with(".rs") && path != "admin/mod.rs") {
+        let own = rank(path.split(['/', '.']).nth(1).unwrap());
+        for part in named(code, "admin::").filter(|part| !part.is_empty()) {
+            assert!(rank(part) <= own, "src/{path} must not name `{part}`");
+        }
+        for word in ["argh", "print!", "println!", "stdout()", "stderr()"] {
+            assert!(!code.contains(word), "src/{path} names `{word}`");
+        }
+    }
+}
+
 #[test]
 fn no_layer_uses_a_higher_one() {
     let mut seen = 0;

@@ -21,7 +21,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail, ensure};
 use argh::FromArgs;
 use fs_err as fs;
-use quorate::cli::config::unfit_for_image;
+use quorate::admin::text::warnings::unfit_for_image;
 use quorate::config::service::in_network;
 use quorate::config::{Cluster, Node};
 

@@ -37,7 +37,7 @@ pub const SUBJECTS: &[Subject] = &[
     Subject {
         name: "fencing",
         paths: "src/cluster/rules/ src/cluster/state/disks/ src/scsi/ src/drv/disk/ src/agent/storage/ src/cli/disk/ \
-                tests/lab/src/vm/target/ tests/scsi_differential/ tests/system/src/vm/lio/ \
+                src/admin/run/disk_test/ tests/lab/src/vm/target/ tests/scsi_differential/ tests/system/src/vm/lio/ \
                 tests/system/src/vm/multipath/ tests/system/src/vm/check_disk tests/system/src/vm/input \
                 tests/system/src/vm/late_write tests/system/src/vm/pr tests/system/src/vm/selftest",
         tests: "vm::lab vm::smoke vm::five-on vm::input vm::late-write vm::lio vm::check-disk vm::pr vm::multipath",
@@ -56,8 +56,8 @@ pub const SUBJECTS: &[Subject] = &[
     },
     Subject {
         name: "reconfiguration",
-        paths: "src/config/change src/agent/config/ src/agent/storage/ src/cli/config/ src/cli/rolling \
-                tests/system/src/vm/new_disk",
+        paths: "src/config/change src/agent/config/ src/agent/storage/ src/cli/config/ src/admin/change/ \
+                src/admin/text/ src/admin/run/rolling tests/system/src/vm/new_disk",
         tests: "vm::growth vm::new-disk",
     },
     Subject {
@@ -68,15 +68,11 @@ pub const SUBJECTS: &[Subject] = &[
     },
     Subject {
         name: "setup",
-        paths: "src/cli/setup/ src/cli/remote tests/system/src/vm/setup/ tests/system/src/vm/setup/guest.rs \
+        paths: "src/admin/ src/cli/setup src/cli/ports tests/system/src/vm/setup/ tests/system/src/vm/setup/guest.rs \
                 docs/guide/quick-start.md",
         tests: "vm::setup vm::iscsi-target vm::upkeep vm::formed vm::web-server vm::operations vm::kvm-hosts vm::nfs",
     },
-    Subject {
-        name: "commands",
-        paths: "src/cli/manage/ src/cli/setup/ src/cli/rolling tests/system/src/vm/life/",
-        tests: "vm::life",
-    },
+    Subject { name: "commands", paths: "src/admin/ src/cli/operations/ tests/system/src/vm/life/", tests: "vm::life" },
     Subject {
         name: "packages",
         paths: "dist/debian/ dist/quorate.spec xtask/src/package/ src/agent/host/ src/agent/net/cards src/drv/net/ \

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use rustix::io::Errno;
 
-use super::check::device_of;
-use crate::api::Exit;
-use crate::api::{Failure, socket};
+use crate::admin::run::disk_test::check::device_of;
+use crate::api::{Exit, Failure, socket};
 use crate::base::CRC32C;
 use crate::cli::disk::pr::owned;
 use crate::disk::header;

@@ -8,11 +8,10 @@ use std::io;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 
-use super::answer::{Answer, SILENCE_S, how_to_clear};
-use super::check::locate;
 use super::device::{BLOCK_AT, BLOCK_BYTES, Device, failure};
-use crate::api::Exit;
-use crate::api::Failure;
+use crate::admin::run::disk_test::answer::{Answer, SILENCE_S, how_to_clear};
+use crate::admin::run::disk_test::check::locate;
+use crate::api::{Exit, Failure};
 use crate::base::PrKey;
 use crate::drv::disk::block::{AlignedBuf, BlockError};
 use crate::drv::sys;

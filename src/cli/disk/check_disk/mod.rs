@@ -1,18 +1,14 @@
 //! `quorate disk test`, and the process that works on the disk for it.
 
-mod answer;
-pub(in crate::cli) mod check;
 pub(in crate::cli) mod device;
 pub(crate) mod initiator;
-mod report;
-mod trials;
 
 use argh::{ArgsInfo, FromArgs};
 
+use crate::admin::machines::remote::Machine;
+use crate::admin::run::disk_test::check::{check, common_name};
 use crate::api::Exit;
-use crate::cli::remote::Machine;
 use crate::cli::term::print_error;
-use check::{check, common_name};
 
 /// Test from two machines whether a disk supports fencing by reservations, and show the settings that it needs. A disk
 /// in use is refused. Data and reservations are left as they were found.

@@ -12,8 +12,8 @@ use smol::lock::Semaphore;
 use smol::process::{Command, Stdio};
 
 use super::area::{Area, HEAD_BYTES};
+use crate::admin::machines::tasks;
 use crate::api::Exit;
-use crate::cli::tasks;
 use crate::drv::disk::block::{Access, BlockError, BlockFile};
 
 /// A wait that takes longer is reported.

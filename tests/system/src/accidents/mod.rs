@@ -17,9 +17,13 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use fs_err as fs;
-use quorate::cli::setup::{Origin, Plan, Survey, Wishes, decide};
+use quorate::admin::machines::step::Plan;
+use quorate::admin::machines::survey::Survey;
+use quorate::admin::operations::plan::decide;
+use quorate::admin::prepare::goal::Origin;
+use quorate::admin::prepare::wishes::Wishes;
 use quorate::config::schema::text;
 use quorate_lab::containers::{Containers, System};
 use quorate_lab::machines::Machines;

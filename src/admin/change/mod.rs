@@ -1,0 +1,10 @@
+//! A change of the configuration, from its draft to its outcome.
+
+pub(crate) mod apply;
+pub(crate) mod disks;
+pub(crate) mod heuristics;
+pub(crate) mod numbering;
+pub mod preview;
+pub(crate) mod running;
+pub(crate) mod take_back;
+pub(crate) mod version;

@@ -1,0 +1,487 @@
+//! From surveys and choices to problems and steps, without any I/O. A step is planned only where the survey shows
+//! that its result is missing, so a second run continues the first.
+
+use crate::admin::change::numbering;
+use crate::admin::machines::remote::quote;
+use crate::admin::machines::step::{Action, Format, Plan};
+use crate::admin::machines::survey::{Survey, digest, names, node_of};
+use crate::admin::prepare::checks::{self, VERSION, has_other_key};
+use crate::admin::prepare::choices::{self, Ask, Choices};
+use crate::admin::prepare::disk_tests::{self, DiskTests};
+use crate::admin::prepare::goal::{Goal, Origin};
+use crate::admin::prepare::joiners::Joiners;
+use crate::admin::prepare::storage::Storage;
+use crate::admin::prepare::system::{self, append};
+use crate::admin::prepare::volumes::{self, GFS2_OPTIONS};
+use crate::admin::prepare::wishes::{Start, Wishes};
+use crate::admin::prepare::{amend, dlm_guard, multipath, outages};
+use crate::admin::text::source::{SOURCE, Source};
+use crate::cluster::Settings;
+use crate::cluster::votes::{expected, quorum, votes_of};
+use crate::config::check::secret_key;
+use crate::config::mount::uses_dlm;
+use crate::config::{Cluster, change};
+use crate::disk::Expect;
+use crate::drv::mount::fstab::Line;
+
+/// The package that `repack.sh` builds.
+const REPACKED: &str = "/run/quorate-copy.deb";
+
+/// Decides on the configuration, and adds problems and steps to `plan`. The first machine is this one.
+pub fn decide(options: &Wishes, machines: &[Survey], origin: &Origin, ask: Ask<'_>, plan: &mut Plan) -> Goal {
+    checks::systems(options, machines, plan);
+    let mut goal = match origin {
+        Origin::Keys(keys) => {
+            checks::ownership(machines, None, plan);
+            // Answers would be in vain, and the proposals suffice to find the remaining mistakes.
+            let ask: Ask<'_> = if plan.is_refused() { &|_, proposal| proposal.into() } else { ask };
+            let choices = choices::choose(options, machines, ask, plan);
+            let mut source = choices::write(&choices, options.max_pause, machines, keys);
+            if let Some(disk) = choices.data.first() {
+                disk_tests::add_known_settings(&machines[0], disk, &mut source);
+            }
+            Goal { source, choices, is_new: true, ..Goal::default() }
+        }
+        Origin::File(text) => amended(options, machines, Source(text.clone()), plan),
+    };
+    goal.is_off.clone_from(&options.is_off);
+    let cluster = goal.source.cluster();
+    for (index, network) in goal.choices.networks().enumerate() {
+        let address = |machine| match cluster.as_ref().ok().and_then(|cluster| node_of(cluster, machine)) {
+            Some(node) if !goal.is_new => machine.address(node.addresses[index].ip),
+            _ => machine.address_in(network),
+        };
+        let addresses: Vec<_> = machines.iter().map(address).collect();
+        goal.addresses.push(addresses.iter().map(|address| address.map(|address| address.ip)).collect());
+        checks::addresses(machines, &addresses, plan);
+    }
+    cluster.iter().for_each(|cluster| system::check(machines, cluster, plan));
+    checks::file_system(&goal.choices, machines, plan);
+
+    let nodes = cluster.as_ref().map_or(machines.len(), |cluster| cluster.nodes.len());
+    let storage = Storage { machines, choices: &goal.choices, nodes, is_new: goal.is_new };
+    storage.check_fencing(plan);
+    // Trouble with a disk must not prevent a change to a running cluster.
+    if machines.iter().any(|machine| !machine.has("member") || lacks_fstab_line(&goal.choices, machine)) {
+        storage.plan(plan);
+    } else {
+        storage.warn_of_sizes(plan);
+    }
+    match cluster {
+        // An invalid configuration is then only a consequence.
+        _ if plan.is_refused() => plan.steps.clear(),
+        Err(why) => plan.refuse(why),
+        Ok(cluster) => {
+            if options.output.is_none() {
+                let own_source = goal.own_source.as_ref();
+                let source = &goal.source;
+                Planner { options, machines, cluster: &cluster, source, own_source, storage }.plan(ask, plan);
+            }
+            goal.cluster = Some(cluster);
+        }
+    }
+    goal
+}
+
+fn amended(options: &Wishes, machines: &[Survey], mut source: Source, plan: &mut Plan) -> Goal {
+    amend::disk_names(machines, &mut source, plan);
+    let Ok(cluster) = source.cluster() else { return Goal { source, ..Goal::default() } };
+    secret_key(&cluster).unwrap_or_else(|why| plan.refuse(format!("{SOURCE}: {why}.")));
+    checks::ownership(machines, Some(&cluster), plan);
+    let choices = amend::choices(options, &machines[0], &cluster, &mut source, plan);
+    amend::nodes(options, machines, &cluster, &mut source, plan);
+    let own_source = numbering::count(machines, &mut source, plan);
+    Goal { source, own_source, choices, ..Goal::default() }
+}
+
+fn lacks_fstab_line(choices: &Choices, machine: &Survey) -> bool {
+    choices.gfs2.as_ref().is_some_and(|directory| machine.about("fstab", directory).is_empty())
+}
+
+/// The command that writes the file from standard input, unless the machine has this text.
+fn save(machine: &Survey, source: &Source) -> Option<String> {
+    let command =
+        "cd /etc/quorate; (umask 077; cat >cluster.new)\nsync cluster.new; mv -b cluster.new cluster.toml; sync .";
+    (!machine.one("source").starts_with(&digest(&source.0))).then(|| command.into())
+}
+
+/// Tells whether a machine needs something.
+type Needs<'a> = &'a dyn Fn(&Survey) -> bool;
+
+struct Planner<'a> {
+    options: &'a Wishes,
+    machines: &'a [Survey],
+    cluster: &'a Cluster,
+    source: &'a Source,
+    own_source: Option<&'a Source>,
+    storage: Storage<'a>,
+}
+
+impl Planner<'_> {
+    /// Puts all other steps around those for the disks, which `plan` has already.
+    ///
+    /// The file is saved before any disk is written, so that a second run has the same keys. It is compiled only after
+    /// that, so that no reboot starts an agent on unformatted disks. A running cluster gets the file on all nodes
+    /// before any agent takes it: it may have a new secret, and this machine may die.
+    fn plan(&self, ask: Ask<'_>, plan: &mut Plan) {
+        let disk_steps = std::mem::take(&mut plan.steps);
+        let writes = |format| disk_steps.iter().any(|step| step.action == Action::Format(format));
+        self.check_changes(writes(Format::Qdisk), plan);
+        checks::witness(self.machines, self.cluster, plan);
+        self.install(plan);
+        self.install_tools(&writes, plan);
+        self.joiners().check(plan);
+        self.joiners().prepare(plan);
+        multipath::make_maps(self.machines, self.cluster, plan);
+        let (machines, source, is_dry_run) = (self.machines, self.source, self.options.dry_run);
+        DiskTests { machines, source, ask, is_dry_run }.plan(self.cluster, plan);
+        self.joiners().add_journals(self.cluster, self.options.remount, plan);
+        system::adapt(self.machines, self.cluster, plan);
+        let is_running = self.machines.iter().any(|machine| machine.has("member"));
+        let saves_first = !disk_steps.is_empty() || !is_running;
+        if saves_first {
+            self.routine(plan, |plan| self.save_here(plan));
+        }
+        plan.steps.extend(disk_steps);
+        self.show_group(plan);
+        self.routine(plan, |plan| {
+            plan.on_each(self.machines, "Allow the resources of services", Action::Run, &|machine| self.allow(machine));
+            outages::keep_online(self.machines, self.cluster, plan);
+            if self.has_cluster_file_system() {
+                outages::wait_for_storage(self.machines, self.cluster, plan);
+            }
+            if self.may_use_dlm() {
+                dlm_guard::plan(self.machines, self.cluster, plan);
+            }
+            self.examine(plan);
+            if !saves_first {
+                self.save_here(plan);
+            }
+            // A machine gets the secret only once the cluster has taken that machine.
+            let is_new = |machine: &Survey| is_running && machine.config.is_empty();
+            self.copy("Copy the configuration", &|machine| !is_new(machine), plan);
+            self.apply(plan);
+            self.copy("Copy the configuration to the new nodes", &is_new, plan);
+            for (text, late) in [("Build the initramfs", false), ("Prepare the start by systemd", true)] {
+                let action = if self.own_source.is_some() { Action::SendSource } else { Action::Run };
+                plan.on_each(self.machines, text, action, &|machine| {
+                    self.initramfs(machine).filter(|_| system::starts_late(machine) == late)
+                });
+            }
+        });
+        self.joiners().copy_lines(plan);
+        self.prepare_mount(plan);
+        match self.options.start {
+            Start::Now => self.start(plan),
+            Start::Reboot => self.reboot(plan),
+            Start::Later => {}
+        }
+    }
+
+    fn save_here(&self, plan: &mut Plan) {
+        plan.on_each(&self.machines[..1], &format!("Write {SOURCE}"), Action::SendOwnSource, &|own| {
+            save(own, self.own_source.unwrap_or(self.source))
+        });
+    }
+
+    fn copy(&self, text: &str, is_due: Needs<'_>, plan: &mut Plan) {
+        plan.on_each(self.machines, text, Action::SendSource, &|machine| {
+            if machine.host.is_empty() || !is_due(machine) { None } else { save(machine, self.source) }
+        });
+    }
+
+    fn joiners(&self) -> Joiners<'_> {
+        Joiners { machines: self.machines, named: &self.options.hosts }
+    }
+
+    /// Whether the machine needs the line of setup's own GFS2, and gets no copy of it from another node.
+    fn needs_own_line(&self, machine: &Survey) -> bool {
+        let is_own = |line: &Line| line.directory.to_str() == self.storage.choices.gfs2.as_deref();
+        lacks_fstab_line(self.storage.choices, machine) && !self.joiners().copies_for(machine).iter().any(is_own)
+    }
+
+    /// Whether any node mounts a GFS2 or OCFS2, or is about to.
+    fn has_cluster_file_system(&self) -> bool {
+        let mut mounts = self.machines.iter().flat_map(|it| [it.all("fstab"), it.all("mounted")].concat());
+        self.storage.choices.gfs2.is_some()
+            || self.cluster.mounts.iter().any(|mount| uses_dlm(&mount.kind))
+            || mounts.any(|line| line.split_once(' ').is_some_and(|(_, kind)| uses_dlm(kind)))
+    }
+
+    /// A cluster without services gets its file systems or shared volumes by hand, and perhaps no further setup.
+    fn may_use_dlm(&self) -> bool {
+        self.has_cluster_file_system() || self.cluster.services.iter().next().is_none()
+    }
+
+    /// Adds steps that are routine, unless one of their machines has no configuration yet.
+    fn routine(&self, plan: &mut Plan, add: impl FnOnce(&mut Plan)) {
+        let first = plan.steps.len();
+        add(plan);
+        for step in &mut plan.steps[first..] {
+            step.is_routine = step.commands.iter().all(|(at, _)| !self.machines[*at].config.is_empty());
+        }
+    }
+
+    /// Compares the file with the configuration that this machine boots with.
+    fn check_changes(&self, formats_qdisk: bool, plan: &mut Plan) {
+        let Some(before) = self.machines[0].installed() else { return };
+        let failed = self.machines[0].one("service-failed");
+        if before.services.iter().any(|service| service.name == failed) {
+            plan.warn(format!("Service {failed} cannot run. `quorate service list` says why."));
+        }
+        // A running cluster refuses such changes by itself.
+        let is_stopped = !self.machines.iter().any(|machine| machine.has("member"));
+        let header = |cluster| Expect::of(cluster).map(|all| (all.cluster, all.label, all.disk_interval_ms));
+        if let (Some(old), Some(new), true) = (&before.qdisk, &self.cluster.qdisk, is_stopped && !formats_qdisk)
+            && old.device == new.device
+            && (header(&before) != header(self.cluster) || old.signing_key != new.signing_key)
+        {
+            plan.warn(format!(
+                "The quorum disk was formatted for the old settings, and its votes will NOT count. Before any agent \
+                 starts, run `quorate qdisk format --config {SOURCE} --force --adopt`."
+            ));
+        }
+    }
+
+    fn gets_package(&self, machine: &Survey) -> bool {
+        !machine.has("quorate") || (self.options.package.is_some() && machine.one("quorate") != VERSION)
+    }
+
+    fn install(&self, plan: &mut Plan) {
+        let given = self.options.package.as_deref();
+        let needs = |machine: &Survey| self.gets_package(machine);
+        let Some(names) = names(self.machines, &needs) else { return };
+        // The package depends on it, and neither dpkg nor rpm fetches anything.
+        system::require(self.machines, "nft", "nftables", &needs, plan);
+        if given.is_none() && !self.machines[0].has("packaged") {
+            plan.refuse(format!("quorate is not installed on {names}. Name its .deb or .rpm with --package."));
+        } else if given.is_none() {
+            plan.on(0, "Make a package of the installed quorate", Action::Run, include_str!("repack.sh").into());
+        }
+        let (install, file) = match given.is_some_and(|path| path.ends_with(".rpm")) {
+            true => ("rpm -U --replacepkgs --oldpackage", "/run/quorate.rpm"),
+            false => ("dpkg --force-confold -i", "/run/quorate.deb"),
+        };
+        let command = format!(
+            "cat >{file}\n{install} {file}; rm {file}\n\
+             quorate version | grep -qx 'quorate {VERSION}' ||\n  {{ echo 'The package is not version {VERSION}.'; \
+             false; }}"
+        );
+        let action = Action::Send(given.unwrap_or(REPACKED).into());
+        plan.on_each(self.machines, "Install quorate", action, &|machine| needs(machine).then(|| command.clone()));
+    }
+
+    /// `writes` tells whether a step formats a disk in that way.
+    fn install_tools(&self, writes: &dyn Fn(Format) -> bool, plan: &mut Plan) {
+        let Choices { gfs2, service, is_xfs, .. } = self.storage.choices;
+        let formats = |format, machine: &Survey| writes(format) && machine.host.is_empty();
+        // The administrator may need the fsck on any node. One that lacks it must not hold up a later change, though.
+        let needs_ext4 = |machine: &Survey| machine.config.is_empty() || formats(Format::Service, machine);
+        let tools: [(&str, &str, Needs<'_>); _] = [
+            ("sfdisk", "fdisk", &|machine| formats(Format::Partitions, machine)),
+            ("lvm", "lvm2", &|_| system::uses_lvm(self.cluster)),
+            ("mkfs.ext4", "e2fsprogs", &|machine| service.is_some() && !is_xfs && needs_ext4(machine)),
+            ("mkfs.xfs", "xfsprogs", &|_| *is_xfs),
+            ("mkfs.gfs2", "gfs2-utils", &|_| gfs2.is_some()),
+            ("nft", "nftables", &|machine| self.may_use_dlm() && !machine.has("member") && !self.gets_package(machine)),
+        ];
+        for (program, package, is_needed) in tools {
+            system::require(self.machines, program, package, is_needed, plan);
+        }
+    }
+
+    /// LVM looks only at the disks in its devices file, or in its hints, and another machine has made this group.
+    fn show_group(&self, plan: &mut Plan) {
+        let Choices { group: Some(group), gfs2: None, .. } = self.storage.choices else { return };
+        let data = &self.cluster.data[0].device;
+        plan.on_each(self.machines, &format!("Show {group} to LVM"), Action::Run, &|machine| {
+            let add = format!("[ ! -e /etc/lvm/devices/system.devices ] || lvmdevices --adddev {}", machine.path(data));
+            (machine.config.is_empty() && !machine.disk(data).is_empty()).then(|| add + "\npvscan --cache")
+        });
+    }
+
+    fn allow(&self, machine: &Survey) -> Option<String> {
+        let mut command = String::new();
+        for service in self.cluster.services.iter() {
+            for line in service.to_approve().filter_map(|kind| Some(format!("{} {}", kind.as_str(), kind.approval()?)))
+            {
+                if !machine.all("allowed").contains(&line.as_str()) {
+                    command += &append(&line, "/etc/quorate/allowed");
+                }
+            }
+        }
+        (!command.is_empty()).then_some(command)
+    }
+
+    fn runs_older(&self, machine: &Survey) -> bool {
+        machine.running().is_some_and(|running| running.active.version < self.cluster.version)
+    }
+
+    fn is_behind(&self, machine: &Survey) -> bool {
+        machine.has("member") && self.runs_older(machine)
+    }
+
+    /// A change that one member refuses would stay pending on the others, and in their files.
+    fn examine(&self, plan: &mut Plan) {
+        let applies = self.machines.iter().find(|machine| self.is_behind(machine));
+        plan.on_each(self.machines, "Let each member examine the change", Action::SendSource, &|machine| {
+            let ask = |words: &str| format!("printf '%s\\n' \"$text\" | quorate config {words}\n");
+            let mut command = "text=$(cat)\n".to_owned() + &ask("check /dev/stdin --running");
+            if applies.is_some_and(|it| it.host == machine.host) {
+                command += &ask("apply /dev/stdin --dry-run");
+            }
+            (self.is_behind(machine) && node_of(self.cluster, machine).is_some()).then_some(command)
+        });
+    }
+
+    fn apply(&self, plan: &mut Plan) {
+        let Some(at) = self.machines.iter().position(|machine| self.is_behind(machine)) else {
+            // An earlier run has given up waiting. Success must still mean that the disks may be used.
+            return plan.on_each(self.machines, "Wait for the new data disks", Action::Run, &|machine| {
+                machine.has("disk-pending").then(|| "quorate wait --disks --timeout 180".into())
+            });
+        };
+        if let Some(before) = self.machines[at].installed().filter(|before| before.version < self.cluster.version) {
+            let stop = "run `quorate cluster stop` first, and then `quorate setup --start reboot`";
+            let next = Settings::from_cluster(self.cluster);
+            let added = next.nodes.without(Settings::from_cluster(&before).nodes);
+            let allowed = change::allowed_or(&before, self.cluster, self.cluster.nodes[0].id, stop);
+            if let Err(why) = allowed.and_then(|()| change::step(&before, self.cluster)) {
+                plan.refuse(format!("{SOURCE}: {why}."));
+            } else if expected(&next) - votes_of(&next, added) < quorum(&next) {
+                plan.refuse(format!(
+                    "The cluster would have no quorum until the new nodes have joined. Add fewer at a time, or \
+                     {stop} with their names."
+                ));
+            }
+        }
+        let text = format!("Apply version {} to the running cluster", self.cluster.version);
+        let is_off: String = self.options.is_off.iter().map(|node| format!(" --is-off {}", quote(node))).collect();
+        // From a pipe the command takes the version as it is.
+        plan.on(
+            at,
+            &text,
+            Action::SendSource,
+            format!("cat | quorate config apply /dev/stdin --running-only --yes{is_off}"),
+        );
+    }
+
+    fn initramfs(&self, machine: &Survey) -> Option<String> {
+        let mut command = system::settings(machine);
+        if machine.config.is_empty() {
+            for module in machine.all("watchdog").into_iter().filter(|_| !system::leaves_watchdog(machine)) {
+                command += &append(&format!("{module} # watchdog"), "/etc/quorate/modules");
+            }
+            command += "systemctl enable --no-reload quorate.service\n";
+        }
+        let has_new_settings = !command.is_empty();
+        if machine.installed().as_deref() != Some(self.cluster) {
+            if machine.host.is_empty() && self.own_source.is_some() {
+                command += "cat | quorate config compile /dev/stdin -o /etc/quorate/config\n";
+            } else {
+                command += &format!("quorate config compile {SOURCE} -o /etc/quorate/config\n");
+            }
+        }
+        if has_new_settings {
+            // The generator reads /etc/fstab once the machine has a configuration.
+            command += "systemctl daemon-reload\n";
+        }
+        let is_old = !command.is_empty() || machine.has("old-initramfs") || self.allow(machine).is_some();
+        is_old.then(|| command + "/usr/lib/quorate/refresh-initramfs")
+    }
+
+    fn prepare_mount(&self, plan: &mut Plan) {
+        let (Some(directory), None) = (&self.storage.choices.gfs2, self.storage.choices.shared_group()) else { return };
+        let device = format!("LABEL={}", self.storage.gfs2_label());
+        let line = Line { device, directory: directory.into(), kind: "gfs2".into(), options: GFS2_OPTIONS.into() };
+        plan.on_each(self.machines, &format!("Add {directory} to /etc/fstab"), Action::Run, &|machine| {
+            self.needs_own_line(machine).then(|| volumes::add_line(&line))
+        });
+    }
+
+    /// Whether the machine cannot join in this boot. A second agent would reset it.
+    fn needs_reboot(&self, machine: &Survey) -> bool {
+        if machine.has("member") || !machine.has("agent") {
+            return !machine.has("agent") && machine.has("gate-was-open");
+        }
+        // An agent with an older configuration could have taken the active one from a member.
+        has_other_key(machine, self.cluster) || self.runs_older(machine)
+    }
+
+    fn start(&self, plan: &mut Plan) {
+        if let Some(names) = names(self.machines, &|machine| self.needs_reboot(machine)) {
+            plan.warn(format!("{names} can join only after a reboot. `quorate setup --start reboot` does that."));
+        }
+        plan.on_each(self.machines, "Start the agent", Action::Run, &|machine| {
+            if machine.has("agent") || self.needs_reboot(machine) {
+                return None;
+            }
+            let restart = "systemctl restart quorate.service";
+            if machine.installed().as_deref() != Some(self.cluster) {
+                return Some(restart.into());
+            }
+            // The machine may have been booting during the survey.
+            Some(format!("quorate stats >/dev/null 2>&1 || {restart}"))
+        });
+        self.join(&|machine| !self.needs_reboot(machine), plan);
+    }
+
+    fn join(&self, joins: &dyn Fn(&Survey) -> bool, plan: &mut Plan) {
+        plan.on_each(self.machines, "Wait for the cluster", Action::Run, &|machine| {
+            (joins(machine) && !machine.has("member")).then(|| "quorate wait --active --timeout 180".into())
+        });
+        // The administrator's next command may write to the directory of the service.
+        if let Some((service, _)) = self.storage.choices.service.as_ref().and_then(|given| given.split_once(':'))
+            && self.cluster.services.iter().any(|it| it.name == service)
+            && joins(&self.machines[0])
+            && (self.machines[0].has("service-pending") || !self.machines.iter().any(|machine| machine.has("member")))
+        {
+            let command = format!("quorate wait --service {service} --fail-early --timeout 300");
+            plan.on(0, &format!("Wait for service {service}"), Action::Run, command);
+        }
+        self.mount(joins, plan);
+    }
+
+    fn mount(&self, joins: &dyn Fn(&Survey) -> bool, plan: &mut Plan) {
+        let joiners = self.joiners();
+        plan.on_each(self.machines, "Mount the shared file systems", Action::Run, &|machine| {
+            let command = format!(
+                "udevadm trigger --settle -s block\nsystemctl daemon-reload; systemctl start quorate.service\n\
+                 {}quorate wait --mounted --timeout 300",
+                volumes::activation_for(self.machines)
+            );
+            (joins(machine) && joiners.lacks_a_mount(machine)).then_some(command)
+        });
+        let Some(directory) = &self.storage.choices.gfs2 else { return };
+        if let Some(group) = self.storage.choices.shared_group() {
+            if self.machines.iter().any(|machine| self.needs_own_line(machine)) {
+                let command = format!("quorate fs create {directory} --disk data1 --group {group}");
+                let text = format!("Make {directory} on the shared volume group {group}");
+                plan.on(0, &text, Action::CreateFileSystem, command);
+            }
+            return;
+        }
+        // udev does not notice a label that another machine has written.
+        let command =
+            format!("udevadm trigger --settle -s block\nsystemctl daemon-reload; systemctl start {directory}");
+        plan.on_each(self.machines, &format!("Mount {directory}"), Action::Run, &|machine| {
+            let is_due = machine.about("mounted", directory).is_empty() && !joiners.lacks_a_mount(machine);
+            (joins(machine) && is_due).then(|| command.clone())
+        });
+    }
+
+    /// Reboots this machine last, since that ends the run.
+    fn reboot(&self, plan: &mut Plan) {
+        // The delay lets the command return first.
+        let command = "systemd-run --on-active=3 --timer-property=AccuracySec=1 systemctl reboot";
+        let is_due = |machine: &Survey| !machine.has("agent") || self.needs_reboot(machine);
+        for (at, _) in self.machines.iter().enumerate().skip(1).filter(|(_, machine)| is_due(machine)) {
+            plan.on(at, "Reboot, and wait for the agent", Action::Reboot, command.into());
+        }
+        if is_due(&self.machines[0]) {
+            plan.on(0, "Reboot this machine", Action::Reboot, command.into());
+        } else {
+            self.join(&|_| true, plan);
+        }
+    }
+}

@@ -1,0 +1,246 @@
+//! One run of a command: the locked machines, their cluster, and the way from a plan to the last words.
+
+use std::fs;
+use std::path::Path;
+
+use crate::admin::machines::hosts::{Hosts, Visit};
+use crate::admin::machines::step::Plan;
+use crate::admin::machines::survey::{Survey, node_of};
+use crate::admin::prepare::checks;
+use crate::admin::prepare::goal::{Goal, Origin};
+use crate::admin::prepare::wishes::Wishes;
+use crate::admin::run::consent::{Consent, Ending};
+use crate::admin::text::load::load_and_warn;
+use crate::admin::text::source::{SOURCE, Source};
+use crate::api::{Exit, Failure};
+use crate::config::device::DiskName;
+use crate::config::{Cluster, Node};
+use crate::ui::disk_changes::find_disk;
+
+/// The options that all commands with a plan have.
+#[derive(Clone, Copy)]
+pub struct Options<'a> {
+    pub consent: Consent,
+    pub is_off: &'a [String],
+}
+
+/// Why a command has not reached its goal.
+pub enum Stop {
+    /// No plan could be made.
+    Failure(Failure),
+    /// The reasons have been shown.
+    Ending(Ending),
+}
+
+/// A refusal.
+impl From<String> for Stop {
+    fn from(why: String) -> Stop {
+        Stop::Failure((Exit::No, why))
+    }
+}
+
+impl Options<'_> {
+    /// Runs a command that returns its last words.
+    pub fn run(self, tool: &str, command: impl FnOnce(Self) -> Result<String, Stop>) -> Exit {
+        let result = match self.consent.check().map_err(Stop::Failure).and_then(|()| command(self)) {
+            Ok(words) => Ok((Exit::Ok, words)),
+            Err(Stop::Ending(ending)) => Ok(ending),
+            Err(Stop::Failure(failure)) => Err(failure),
+        };
+        self.consent.report().conclude(tool, result, None)
+    }
+}
+
+/// The names of the nodes that the operator says are off. `online`: the nodes that an agent hears.
+pub(crate) fn names_of_off(is_off: &[String], cluster: &Cluster, online: &[String]) -> Result<Vec<String>, String> {
+    let mut names = Vec::new();
+    for word in is_off {
+        let name = find_node(cluster, word)?.name.to_string();
+        if online.contains(&name) {
+            return Err(format!("{name} is not off: its agent is running. Leave out `--is-off {word}`."));
+        }
+        names.push(name);
+    }
+    Ok(names)
+}
+
+/// The node with this name or id.
+pub(crate) fn find_node<'a>(cluster: &'a Cluster, word: &str) -> Result<&'a Node, String> {
+    cluster.nodes.iter().find(|node| node.is_named(word)).ok_or_else(|| {
+        let names: Vec<&str> = cluster.nodes.iter().map(|node| node.name.as_str()).collect();
+        format!("{word} is not a node of {}. Its nodes are {}.", cluster.name, names.join(", "))
+    })
+}
+
+/// The indices of the data disks with these names.
+pub(crate) fn find_disks(cluster: &Cluster, words: &[String]) -> Result<Vec<usize>, String> {
+    let find = |word: &String| {
+        find_disk(cluster, word).map(usize::from).ok_or_else(|| {
+            let names: Vec<String> = cluster.disks().map(|(index, _)| DiskName(index).to_string()).collect();
+            format!("{word} is not a data disk. The cluster has {}; `quorate disk add` adds one.", names.join(", "))
+        })
+    };
+    words.iter().map(find).collect()
+}
+
+/// The refusal for a node that does not answer. Only the operator can know that it is off.
+pub(crate) fn refusal_of_missing(name: &str) -> String {
+    format!("{name} does not answer. Start it. If its machine is off and stays off, add `--is-off {name}`.")
+}
+
+pub(crate) struct Session {
+    pub consent: Consent,
+    pub hosts: Hosts,
+    /// The configuration that this machine boots with, or else that of the file.
+    pub cluster: Box<Cluster>,
+    /// The text of the file.
+    pub source: Source,
+    /// The names of the nodes that were not surveyed.
+    pub off: Vec<String>,
+    pub plan: Plan,
+    goal: Goal,
+}
+
+impl Session {
+    /// Surveys all nodes, and the `further` machines. `before` and `more` are as in [`Visit`].
+    pub fn open(
+        options: Options<'_>,
+        further: &[String],
+        (before, more): (&'static str, &'static str),
+    ) -> Result<Session, Stop> {
+        if !Path::new(SOURCE).exists() {
+            return Err(format!("This machine has no {SOURCE}. Run the command on a node of the cluster.").into());
+        }
+        let (consent, mut plan) = (options.consent, Plan::default());
+        consent.report().say("progress", "Examining the nodes.");
+        let mut hosts = Hosts::survey(further, Visit { locks: !consent.dry_run, before, more }, &mut plan)?;
+        let source = Source(fs::read_to_string(SOURCE).map_err(|why| format!("Cannot read {SOURCE}: {why}."))?);
+        let cluster = match hosts.surveys[0].installed() {
+            Some(installed) => installed,
+            None => load_and_warn(Path::new(SOURCE)).map_err(Stop::Failure)?.cluster,
+        };
+        let absent = hosts.add_nodes(further, &cluster, &source, &mut plan);
+        let off = hosts.missing(&cluster).iter().map(|node| node.name.to_string()).collect();
+        let mut session = Session { consent, hosts, cluster, source, off, plan, goal: Goal::default() };
+        session.check_nodes(options.is_off, further, absent)?;
+        session.review()?;
+        Ok(session)
+    }
+
+    /// Refuses unless each node has answered or is off, and each machine is the node that it should be.
+    fn check_nodes(&mut self, is_off: &[String], further: &[String], absent: Vec<String>) -> Result<(), String> {
+        let Session { hosts, cluster, plan, source, .. } = self;
+        // During a change of the secret, the other nodes may boot with the file's secret already.
+        let mut by_file = Plan::default();
+        checks::ownership(&hosts.surveys, source.cluster().ok().as_deref(), &mut by_file);
+        if by_file.is_refused() {
+            checks::ownership(&hosts.surveys, Some(cluster), plan);
+        }
+        for machine in hosts.surveys.iter().filter(|machine| !further.contains(&machine.host)) {
+            let name = machine.name();
+            if node_of(cluster, machine).is_none() {
+                plan.refuse(format!("{name} is not a node of {}. Run the command on a node.", cluster.name));
+            }
+            // This machine would overlook a node that was added while it was off.
+            if machine.installed().is_some_and(|it| it.version > cluster.version && it.nodes != cluster.nodes) {
+                plan.refuse(format!("{name} has a newer list of nodes. Run `quorate setup` there first."));
+            }
+        }
+        for why in &hosts.hanging {
+            plan.refuse(format!(
+                "{why} That machine is not off, since it has accepted a login. Fix it, or switch it off."
+            ));
+        }
+        let online: Vec<String> = hosts.surveys.iter().flat_map(Survey::online).collect();
+        // `--is-off` may name a node that an interrupted run has removed already.
+        let is_known = |word: &&String| find_node(cluster, word).is_ok() || !self.off.is_empty();
+        let said_off = names_of_off(&is_off.iter().filter(is_known).cloned().collect::<Vec<_>>(), cluster, &online)?;
+        let unexcused: Vec<&String> = self.off.iter().filter(|name| !said_off.contains(name)).collect();
+        if !unexcused.is_empty() && !plan.is_refused() {
+            absent.into_iter().for_each(|why| plan.refuse(why));
+            unexcused.into_iter().for_each(|name| plan.refuse(refusal_of_missing(name)));
+        }
+        Ok(())
+    }
+
+    /// The configuration of the file, which may have changes that were not applied.
+    pub fn written(&self) -> Result<Box<Cluster>, Stop> {
+        load_and_warn(Path::new(SOURCE)).map(|loaded| loaded.cluster).map_err(Stop::Failure)
+    }
+
+    /// Refuses a file with other changes than those of this command, which an interrupted run may have left there.
+    /// `disregard` makes the file's configuration and the installed one equal in all that this command changes.
+    pub fn refuse_other_changes(&self, disregard: &dyn Fn(&mut Cluster, &mut Cluster)) -> Result<(), Stop> {
+        let (mut written, mut installed) = (self.written()?, self.cluster.clone());
+        written.version = installed.version;
+        disregard(&mut written, &mut installed);
+        if written == installed {
+            return Ok(());
+        }
+        Err(format!(
+            "{SOURCE} has changes that were not applied. `quorate setup --dry-run` shows them. Apply them with \
+             `quorate setup`, or undo them."
+        )
+        .into())
+    }
+
+    /// Lets setup plan the way to `source`. `setup` has the further options.
+    pub fn converge(&mut self, setup: Wishes) {
+        let is_off = [setup.is_off.clone(), self.off.clone()].concat();
+        let Consent { dry_run, yes, json } = self.consent;
+        let setup = Wishes { dry_run, yes, json, is_off, ..setup };
+        self.goal = setup.plan(&self.hosts, &Origin::File(self.source.0.clone()), &mut self.plan);
+        if !self.plan.is_refused() {
+            setup.show_configuration(&self.consent.report(), &self.hosts.surveys[0], &self.goal);
+        }
+        if !self.off.is_empty() && !self.plan.steps.is_empty() {
+            self.plan.warn(format!("Run `quorate setup` again when {} is back.", self.off.join(", ")));
+        }
+    }
+
+    /// Shows the problems that were not shown yet, and fails if one is fatal.
+    pub fn review(&mut self) -> Result<(), Stop> {
+        self.consent.review(&mut self.plan, &self.hosts, &self.goal).map_err(Stop::Ending)?;
+        self.plan.problems.clear();
+        Ok(())
+    }
+
+    /// Shows the plan. Returns false if it is empty.
+    pub fn show(&mut self) -> Result<bool, Stop> {
+        self.review()?;
+        if self.plan.steps.is_empty() {
+            return Ok(false);
+        }
+        self.consent.report().plan(&self.plan.steps, &self.hosts.surveys, self.consent.dry_run);
+        self.consent.report().downtime(&self.plan.downtime);
+        Ok(true)
+    }
+
+    /// Shows the plan, asks, and runs it.
+    pub fn carry_out(&mut self) -> Result<(), Stop> {
+        if self.show()? {
+            self.consent.obtain().map_err(Stop::Ending)?;
+            self.run()?;
+        }
+        Ok(())
+    }
+
+    /// Runs the plan without a question.
+    pub fn run(&mut self) -> Result<(), Stop> {
+        if self.goal.source.0.is_empty() {
+            self.goal.source = self.source.clone();
+        }
+        self.consent.run(&self.plan, &self.hosts, &mut self.goal).map_err(Stop::Ending)
+    }
+
+    /// Begins a further plan of the same command, for which the operator is not asked again.
+    pub fn again(&mut self) -> Result<(), Stop> {
+        self.hosts.surveys = self.hosts.everything_now("")?;
+        self.source = Source(fs::read_to_string(SOURCE).map_err(|why| format!("Cannot read {SOURCE}: {why}."))?);
+        self.cluster =
+            self.hosts.surveys[0].installed().ok_or("This machine has lost its configuration.".to_owned())?;
+        self.plan = Plan::default();
+        self.consent.yes = true;
+        Ok(())
+    }
+}

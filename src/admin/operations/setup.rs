@@ -1,0 +1,220 @@
+//! `quorate setup` and `quorate config new`.
+//!
+//! A run surveys the machines without changing them (`hosts`, `survey`, `probe`), derives problems and steps from that
+//! (`plan`), and carries out the steps (`run`). It keeps no state but the configuration itself.
+
+use std::fs;
+use std::path::Path;
+
+use super::plan::decide;
+use crate::admin::change::preview::preview;
+use crate::admin::change::version;
+use crate::admin::machines::hosts::{Hosts, Visit};
+use crate::admin::machines::step::{Action, Plan};
+use crate::admin::machines::survey::{self, Survey};
+use crate::admin::machines::tasks;
+use crate::admin::prepare::goal::{Goal, Origin};
+use crate::admin::prepare::wishes::{Start, Wishes};
+use crate::admin::prepare::{choices, joiners, owners, probe, removal};
+use crate::admin::run::consent::{Consent, Ending};
+use crate::admin::run::report::{Report, UNCHANGED, ask};
+use crate::admin::text::difference::differences;
+use crate::admin::text::file::{self, Loaded};
+use crate::admin::text::load::load_and_warn;
+use crate::admin::text::source::{SOURCE, Source};
+use crate::admin::voice;
+use crate::api::report::ConfigStatus;
+use crate::api::{Client, Exit, Failure};
+
+/// The time limit of a question to an agent.
+const ANSWER_S: u64 = 60;
+
+impl Wishes {
+    /// Runs `quorate setup`.
+    pub fn run(mut self) -> Exit {
+        let mut goal = Goal::default();
+        let result = self.set_up(&mut goal);
+        self.consent().report().conclude("quorate setup", result, goal.cluster.is_some().then_some(&goal.source))
+    }
+
+    fn consent(&self) -> Consent {
+        Consent { dry_run: self.dry_run, yes: self.yes, json: self.json }
+    }
+
+    /// Returns the exit code and the last words. An error means that no plan could be made.
+    fn set_up(&mut self, goal: &mut Goal) -> Result<Ending, Failure> {
+        self.check_options()?;
+        let (report, mut plan) = (self.consent().report(), Plan::default());
+        let (origin, hosts) = self.survey(&mut plan)?;
+        let machines = &hosts.surveys;
+        report.machines(machines);
+        // A person needs the list before the questions, and a program needs it with the choices.
+        if !self.json && matches!(origin, Origin::Keys(_)) {
+            report.candidates(machines, &goal.choices);
+        }
+        *goal = self.plan(&hosts, &origin, &mut plan);
+        if self.json {
+            report.candidates(machines, &goal.choices);
+        }
+        if let Err(ending) = self.consent().review(&mut plan, &hosts, goal) {
+            return Ok(ending);
+        }
+        self.show_configuration(&report, &machines[0], goal);
+        match &self.output {
+            Some(_) if self.dry_run => Ok((Exit::Ok, UNCHANGED.into())),
+            Some(path) => {
+                file::write(Path::new(path), goal.source.0.as_bytes())?;
+                Ok((Exit::Ok, format!("Wrote {path}. `quorate setup` creates the cluster that {SOURCE} describes.")))
+            }
+            None => Ok(self.carry_out(&plan, &hosts, goal, &report).map_or_else(|ending| ending, |it| (Exit::Ok, it))),
+        }
+    }
+
+    /// Adds the problems and the steps that bring the machines to a configuration.
+    pub(crate) fn plan(&self, hosts: &Hosts, origin: &Origin, plan: &mut Plan) -> Goal {
+        let asks = self.consent().asks();
+        let answer = |question: &str, proposal: &str| if asks { ask(question, proposal) } else { proposal.into() };
+        let goal = decide(self, &hosts.surveys, origin, &answer, plan);
+        if self.output.is_some() {
+            return goal;
+        }
+        let mut directories: Vec<String> = goal.choices.directory().map(String::from).into_iter().collect();
+        let joiners = joiners::Joiners { machines: &hosts.surveys, named: &self.hosts };
+        for line in hosts.surveys.iter().flat_map(|machine| joiners.copies_for(machine)) {
+            directories.push(line.directory.to_string_lossy().into());
+        }
+        directories.sort_unstable();
+        directories.dedup();
+        directories.iter().for_each(|directory| hosts.check_mount_point(directory, false, plan));
+        if let Some(cluster) = &goal.cluster {
+            hosts.check_units(cluster, plan);
+            hosts.check_hooks(cluster, plan);
+            owners::check(hosts, cluster, plan);
+        }
+        probe::ports(hosts, &goal, plan);
+        goal
+    }
+
+    fn check_options(&mut self) -> Result<(), Failure> {
+        let usage = |why: &str| Err((Exit::Usage, why.into()));
+        if u8::from(self.gfs2.is_some()) + u8::from(self.service.is_some()) + u8::from(self.no_file_system) > 1 {
+            return usage("Give only one of --gfs2, --service and --no-file-system.");
+        }
+        if self.service.is_none() && (self.address.is_some() || self.xfs || self.no_lvm) {
+            return usage("--address, --xfs and --no-lvm apply only to --service.");
+        }
+        if self.lvm && (self.service.is_some() || self.no_file_system) {
+            return usage(
+                "--lvm applies only to a GFS2 file system. A service gets a volume group unless you give --no-lvm.",
+            );
+        }
+        if let Some(why) = self.address.as_deref().and_then(choices::bad_address) {
+            return usage(&format!("--address: {why}"));
+        }
+        if let Some(path) = self.package.as_ref().filter(|path| !Path::new(path).is_file()) {
+            return usage(&format!("There is no file {path}. --package takes the path of a .deb or an .rpm."));
+        }
+        if let Some(path) = self.output.as_ref().filter(|path| Path::new(path).exists()) {
+            return usage(&format!(
+                "{path} exists, and its cluster secret may be in use. Edit it, or name another file with -o."
+            ));
+        }
+        self.consent().check()?;
+        // Follows links such as those in /dev/disk.
+        for disk in [&mut self.data, &mut self.qdisk].into_iter().flatten().filter(|disk| disk.starts_with('/')) {
+            if let Ok(path) = fs::canonicalize(&disk) {
+                *disk = path.to_string_lossy().into();
+            }
+        }
+        Ok(())
+    }
+
+    fn survey(&mut self, plan: &mut Plan) -> Result<(Origin, Hosts), Failure> {
+        let visit = Visit { locks: !self.dry_run, ..Visit::default() };
+        if self.output.is_none() && Path::new(SOURCE).exists() {
+            let Loaded { cluster, warnings, .. } = load_and_warn(Path::new(SOURCE))?;
+            warnings.iter().for_each(|warning| plan.warn(format!("{SOURCE}: {warning}")));
+            let source = Source(fs::read_to_string(SOURCE).map_err(|why| (Exit::Config, format!("{SOURCE}: {why}")))?);
+            let mut hosts = Hosts::survey(&self.hosts, visit, plan).map_err(|why| (Exit::No, why))?;
+            for why in hosts.add_nodes(&self.hosts, &cluster, &source, plan) {
+                // A running cluster can be changed while some nodes are off.
+                if hosts.surveys.iter().any(|machine| machine.has("member")) {
+                    plan.warn(format!("{why} That machine is skipped: run `quorate setup` again when it is back."));
+                } else {
+                    plan.refuse(why);
+                }
+            }
+            // A stale file is refused later. It lacks the nodes that were added since, and removes none.
+            let is_ahead = |machine: &Survey| machine.running().is_some_and(|it| it.active.version > cluster.version);
+            if !(version::is_in(&source.0) && hosts.surveys.iter().any(is_ahead)) {
+                let idle = removal::check(&self.is_off.join(","), &hosts.surveys, &cluster, &source, plan);
+                self.is_off.extend(idle);
+            }
+            return Ok((Origin::File(source.0), hosts));
+        }
+        if self.hosts.is_empty() && self.consent().asks() {
+            let answer = ask("The other machines, as HOST or USER@HOST", "");
+            self.hosts = answer.split([' ', ',']).filter(|host| !host.is_empty()).map(String::from).collect();
+        }
+        let hosts = Hosts::survey(&self.hosts, visit, plan).map_err(|why| (Exit::No, why))?;
+        if hosts.surveys.len() == 1 && !plan.is_refused() {
+            let why = format!("There is no {SOURCE} yet. Name the other machines: `quorate setup node2 node3`.");
+            return Err((Exit::Usage, why));
+        }
+        Ok((Origin::Keys([file::new_key(), file::new_key()]), hosts))
+    }
+
+    /// Shows the changes to an installed configuration, or in a dry run the whole of a new one.
+    pub(crate) fn show_configuration(&self, report: &Report, own: &Survey, goal: &Goal) {
+        match (own.installed(), &goal.cluster) {
+            (Some(before), Some(after)) if before != *after => {
+                let mut lines = differences(&before, after);
+                if let Ok(services) = Client::new(None).report() {
+                    lines.extend(preview(&before, after, &services));
+                }
+                report.print(&format!("Changes:\n  {}", lines.join("\n  ")));
+            }
+            _ if self.dry_run && goal.is_new && !self.json => voice::get().put(&goal.source.without_secrets()),
+            _ => {}
+        }
+    }
+
+    /// Returns the last words.
+    fn carry_out(&self, plan: &Plan, hosts: &Hosts, goal: &mut Goal, report: &Report) -> Result<String, Ending> {
+        let names = survey::names(&hosts.surveys, &|_| true).unwrap_or_default();
+        let Some(last) = plan.steps.last() else {
+            return Ok(restart_advice(hosts).unwrap_or(format!("Nothing is left to do on {names}.")));
+        };
+        goal.cluster.iter().for_each(|cluster| report.agents(&hosts.surveys, cluster));
+        report.plan(&plan.steps, &hosts.surveys, self.dry_run);
+        if !plan.downtime.is_empty() {
+            report.downtime(&plan.downtime);
+        }
+        self.consent().obtain()?;
+        self.consent().run(plan, hosts, goal)?;
+        let next = match self.start {
+            Start::Later => "Agents that are not running yet start with the next boot, or with `quorate setup`.",
+            _ if last.action == Action::Reboot && goal.choices.shared_group().is_some() => {
+                "This machine reboots now. Then `quorate setup` makes the file system, if that is still missing."
+            }
+            _ if last.action == Action::Reboot => "This machine reboots now. Then see `quorate status`.",
+            _ if goal.choices.service.is_some() => "`quorate service list` shows where its service runs.",
+            _ => "`quorate status` shows its state.",
+        };
+        let advice = if last.action == Action::Reboot { None } else { restart_advice(hosts) };
+        let advice = advice.map_or_default(|advice| format!("\n{advice}"));
+        Ok(format!("Cluster {} is set up on {names}.\n{next}{advice}", goal.choices.name))
+    }
+}
+
+/// Asks the agents whether they still run with old settings. One that does not answer has a reason in the health.
+fn restart_advice(hosts: &Hosts) -> Option<String> {
+    let machines = hosts.surveys.iter().zip(&hosts.links).filter(|(machine, _)| machine.has("agent"));
+    let due = tasks::all(machines.map(async |(machine, link)| {
+        let answer = link.run("quorate config status --json || true", ANSWER_S).await.ok()?;
+        serde_json::from_str::<ConfigStatus>(&answer).ok()?.restart_due.then(|| machine.name())
+    }));
+    let names = due.into_iter().flatten().collect::<Vec<_>>().join(", ");
+    (!names.is_empty())
+        .then(|| format!("Some new settings are not in effect on {names} until you run `quorate cluster restart`."))
+}
