@@ -3,7 +3,6 @@
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::pieces::Piece;
 use crate::base::directives::ServiceRequest;
 use crate::base::limits::{BLOB_BYTES_MAX, PAGE_LOCKSPACES_MAX, SERVICES_MAX};
 use crate::base::service::{Plan, ServiceId, ServiceReport, State};
@@ -328,4 +327,21 @@ pub struct EvictionRequest {
     pub node: NodeId,
     /// The incarnation; the request never affects a later one.
     pub incarnation: Incarnation,
+}
+
+/// With the envelope and the headers of UDP and IPv4, a piece has at most 200 bytes.
+pub const PIECE_BYTES: usize = 95;
+
+/// A part of an encoded message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Piece {
+    /// Tells the sender's messages apart.
+    pub number: u32,
+    /// Size of the whole message in bytes.
+    pub total: u16,
+    /// The position of this piece, from 0.
+    pub index: u8,
+    /// The data, padded with zeros after the end of the message.
+    #[serde(with = "serde_array")]
+    pub bytes: [u8; PIECE_BYTES],
 }

@@ -3,31 +3,12 @@
 //! Each piece travels in a frame of its own, so it is signed and cannot be replayed. Nothing is repeated here: a
 //! message that lacks a piece is lost, like any other frame.
 
-use serde::{Deserialize, Serialize};
-
-use super::Message;
 use super::envelope::{MESSAGE_BYTES_MAX, decode};
-use crate::base::{Nonce, serde_array};
-
-/// With the envelope and the headers of UDP and IPv4, a piece has at most 200 bytes.
-pub const PIECE_BYTES: usize = 95;
+use super::message::{Message, PIECE_BYTES, Piece};
+use crate::base::Nonce;
 
 const PIECES_MAX: usize = MESSAGE_BYTES_MAX.div_ceil(PIECE_BYTES);
 const _: () = assert!(PIECES_MAX < u16::BITS as usize, "`Assembly::missing` has a bit for each piece");
-
-/// A part of an encoded message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Piece {
-    /// Tells the sender's messages apart.
-    pub number: u32,
-    /// Size of the whole message in bytes.
-    pub total: u16,
-    /// The position of this piece, from 0.
-    pub index: u8,
-    /// The data, padded with zeros after the end of the message.
-    #[serde(with = "serde_array")]
-    pub bytes: [u8; PIECE_BYTES],
-}
 
 /// Passes the message to `send`: in pieces, or as it is if it is no longer than a piece. The `number` must differ for
 /// each message.

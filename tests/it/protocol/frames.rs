@@ -12,7 +12,7 @@ use quorate::base::{
 };
 use quorate::disk::NodeFlags;
 use quorate::wire::envelope::{HEAD_BYTES, TAG_BYTES};
-use quorate::wire::pieces::Piece;
+use quorate::wire::message::Piece;
 use quorate::wire::verifier::NOISE_MAX;
 use quorate::wire::{
     DiskReport, Envelope, EvictionRequest, Heartbeat, Key, Keys, LockspaceOrder, LockspaceReport, LockspacesPage,
