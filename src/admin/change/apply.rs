@@ -1,27 +1,23 @@
-//! `quorate config apply`: sends a configuration to the local agent, and waits until the cluster has switched to it.
+//! Sends a configuration to the local agent, and waits until the cluster has switched to it.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::preview::{affected, missing_resources, preview};
-use super::{disks, heuristics, running, take_back, version};
+use super::{disks, heuristics, running, take_back};
 use crate::admin::text::difference::Changes;
-use crate::admin::text::file::{self, Loaded};
-use crate::admin::text::load::{load_and_warn, warn_of_mistakes};
+use crate::admin::text::file;
 use crate::admin::text::services::approvals;
-use crate::admin::text::source::SOURCE;
-use crate::admin::voice::{self, remark, say};
+use crate::admin::voice::{remark, say};
 use crate::admin::wait::{DONE_WITHIN_S, Wait, await_disks};
 use crate::api::reply::Activation;
 use crate::api::report::{ConfigStatus, Outdated, Services, Status};
-use crate::api::{Client, Exit, Failure, Reply, State, socket};
+use crate::api::{Client, Exit, Failure, Reply, State};
 use crate::base::ConfigStamp;
 use crate::cluster::Settings;
-use crate::config::Cluster;
 use crate::config::change::{self, allowed};
+use crate::config::{Cluster, Revision};
 use crate::resource::guard::client;
-use crate::ui::messages::Count;
 use crate::ui::query::SocketQuery;
 
 /// Chunk size in bytes. A hex-encoded chunk must fit in one request.
@@ -29,105 +25,104 @@ const CHUNK_BYTES: usize = 100;
 const EVERY: Duration = Duration::from_millis(250);
 /// A member that lacks the configuration for this long has probably refused it.
 const REFUSED_AFTER: Duration = Duration::from_secs(3);
-/// A large configuration takes a hundred requests, and one slow answer on a busy machine must not abort them.
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 const TIMEOUT_S: u64 = 60;
 
-/// Whether `quorate setup` has made this machine a node.
-pub fn is_made_by_setup() -> bool {
-    Path::new("/etc/quorate/by-setup").exists()
-}
-
-/// The options of `quorate config apply`.
-pub struct Apply {
-    pub file: PathBuf,
-    pub dry_run: bool,
+/// A compiled configuration for the agent of this machine.
+pub struct Offer<'a> {
+    pub agent: Client<'a>,
+    /// The file, for messages.
+    pub path: &'a Path,
+    pub cluster: &'a Cluster,
+    pub blob: &'a [u8],
+    /// The configuration that it builds on. `None` with an agent of 0.2.0, which tells no revision.
+    pub base: Option<Revision>,
+    /// The pending change whose place it takes.
+    pub replaces: Option<ConfigStamp>,
+    pub is_off: &'a [String],
     pub force: bool,
+    /// A quorum disk that cannot store it is only a warning.
     pub running_only: bool,
-    pub is_off: Vec<String>,
-    pub yes: bool,
-    pub timeout: Option<u64>,
-    pub socket: Option<String>,
+    pub timeout_s: Option<u64>,
 }
 
-impl Apply {
-    pub(crate) fn run(&self) -> Result<Exit, Failure> {
-        let (path, agent) = (&self.file, Client::new(self.socket.as_deref()).within(ANSWER_WITHIN));
-        self.leave_to_setup()?;
-        let mut loaded = load_and_warn(path)?;
-        let written = loaded.cluster.version;
-        let Some(counted) = version::count(agent, path, &loaded)? else { return self.confirm_active(agent, &loaded) };
-        loaded.cluster.version = counted;
-        let cluster = &loaded.cluster;
-        let blob = file::encode(path, cluster)?;
-        let votes = Count(cluster.expected_votes() as usize, "vote");
-        let nodes = Count(cluster.nodes.len(), "node");
-        say(format_args!("{}: version {}, {nodes}, {votes} expected", path.display(), cluster.version));
-        warn_of_mistakes(path, &loaded);
-        let (mut services, mut lines, mut before) = (Vec::new(), String::new(), None);
-        match running::fetch(agent, Some(cluster)) {
-            Ok(running) => {
-                Changes::between(&running, cluster).print();
-                let present = if running.services.is_empty() { Services::default() } else { agent.report()? };
-                preview(&running, cluster, &present).iter().for_each(say);
-                if !running.services.is_empty() {
-                    self.refuse_losses(&missing_resources(&running, cluster, &present, &agent.report()?))?;
-                    self.refuse_losses(lost_service(agent, &blob)?.as_slice())?;
-                }
-                self.refuse_losses(heuristics::lost_quorum(agent, &running, cluster)?.as_slice())?;
-                // A node that waits for a later configuration may have to skip some.
-                if let Err(why) = change::step(&running, cluster)
-                    && agent.report::<Status>()?.gate_open.is_some()
-                {
-                    return Err((Exit::Config, format!("{}: {why}", path.display())));
-                }
-                if running.data != cluster.data && !agent.report::<Status>()?.emulated {
-                    let _loan = client::borrow_claims(&agent.socket());
-                    self.refuse_losses(&disks::mistakes(&running, cluster))?;
-                }
-                if let Some(why) = disks::overlap(cluster) {
-                    return Err((Exit::Config, format!("{}: {why}", path.display())));
-                }
-                services.extend(affected(&running, cluster, &present).map(|(name, _)| name));
-                lines = approvals(&running, cluster);
-                self.check_removed(agent, &running, cluster)?;
-                if running.previous_key.is_some() && running.previous_key != cluster.previous_key {
-                    remark(
-                        "Dropping the previous cluster secret locks out every node that boots from an image with that \
-                         secret, including nodes that are off now. Give all nodes new images first.",
-                    );
-                }
-                if self.dry_run {
-                    return dry_run(&running, cluster, &lines);
-                }
-                before = Some((running, present));
+/// The state of the cluster when the differences were shown.
+#[derive(Default)]
+pub struct Review {
+    /// The services that the change touches.
+    services: Vec<String>,
+    /// The lines that each node must allow.
+    approvals: String,
+    before: Option<(Box<Cluster>, Services)>,
+}
+
+impl Offer<'_> {
+    /// Has the agent examine it, without staging it.
+    pub fn examine(&self) -> Result<(), Failure> {
+        send(self.agent, self.blob, SocketQuery::ConfigExamine)
+    }
+
+    /// Shows the differences and their effects, and refuses a change that would do harm. Changes nothing.
+    pub fn review(&self, is_dry_run: bool) -> Result<Review, Failure> {
+        let Offer { agent, path, cluster, blob, .. } = *self;
+        let running = match running::fetch(agent, Some(cluster)) {
+            Ok(running) => running,
+            Err((Exit::Config, why)) if !is_dry_run => {
+                remark(format_args!("Cannot show the differences: {why}"));
+                return Ok(Review::default());
             }
-            Err((Exit::Config, why)) if !self.dry_run => remark(format_args!("Cannot show the differences: {why}")),
             Err(failure) => return Err(failure),
+        };
+        Changes::between(&running, cluster).print();
+        let present = if running.services.is_empty() { Services::default() } else { agent.report()? };
+        preview(&running, cluster, &present).iter().for_each(say);
+        if !running.services.is_empty() {
+            self.refuse_losses(&missing_resources(&running, cluster, &present, &agent.report()?))?;
+            self.refuse_losses(lost_service(agent, blob)?.as_slice())?;
         }
-        if !self.yes {
-            say("The running cluster switches to this configuration, and no node restarts.");
-            voice::get().confirm()?;
-            // The question may have waited for a long time.
-            self.refuse_losses(lost_service(agent, &blob)?.as_slice())?;
-        }
-        send(agent, &blob, SocketQuery::ConfigApply(&self.is_off.join(",")))?;
-        if counted != written
-            && let Some(text) = &loaded.text
-            && let Err((_, why)) = version::write_back(path, text, counted)
+        self.refuse_losses(heuristics::lost_quorum(agent, &running, cluster)?.as_slice())?;
+        // A node that waits for a later configuration may have to skip some.
+        if let Err(why) = change::step(&running, cluster)
+            && agent.report::<Status>()?.gate_open.is_some()
         {
-            remark(format_args!("{why}. Write version = {counted} into it."));
+            return Err((Exit::Config, format!("{}: {why}", path.display())));
         }
+        if running.data != cluster.data && !agent.report::<Status>()?.emulated {
+            let _loan = client::borrow_claims(&agent.socket());
+            self.refuse_losses(&disks::mistakes(&running, cluster))?;
+        }
+        if let Some(why) = disks::overlap(cluster) {
+            return Err((Exit::Config, format!("{}: {why}", path.display())));
+        }
+        let services = affected(&running, cluster, &present).map(|(name, _)| name).collect();
+        let approvals = approvals(&running, cluster);
+        self.check_removed(agent, &running, cluster, is_dry_run)?;
+        if running.previous_key.is_some() && running.previous_key != cluster.previous_key {
+            remark(
+                "Dropping the previous cluster secret locks out every node that boots from an image with that secret, \
+                 including nodes that are off now. Give all nodes new images first.",
+            );
+        }
+        if is_dry_run {
+            dry_run(&running, cluster, &approvals)?;
+        }
+        Ok(Review { services, approvals, before: Some((running, present)) })
+    }
+
+    /// Proposes it, and waits for the outcome.
+    pub fn apply(&self, Review { services, approvals, before }: Review) -> Result<Exit, Failure> {
+        let Offer { agent, cluster, blob, .. } = *self;
+        // The question may have waited for a long time.
+        self.refuse_losses(lost_service(agent, blob)?.as_slice())?;
+        send(agent, blob, SocketQuery::ConfigApply(&self.is_off.join(",")))?;
         let removes_services = before
             .as_ref()
             .is_some_and(|(old, _)| old.services.iter().any(|it| cluster.services.get(it.id()).is_none()));
-        let result = self.await_effect(agent, Settings::from_cluster(cluster).stamp(), &lines, &services);
+        let result = self.await_effect(agent, Settings::from_cluster(cluster).stamp(), &approvals, &services);
         if let (Err(_), Some((old, present)), false) = (&result, before, self.force) {
             let stuck = take_back::stuck(&present, &agent.report()?);
             let helps = !stuck.is_empty() && take_back::is_harmless(&old, cluster, &present, &stuck);
             if helps && let Some(restored) = take_back::restored(&old, cluster) {
-                let list = stuck.join(", ");
-                return self.take_back(agent, &restored, &list, &take_back::running(&present), loaded.text.as_deref());
+                return self.take_back(agent, &restored, &stuck.join(", "), &take_back::running(&present));
             }
         }
         if result == Ok(Exit::Ok) && removes_services {
@@ -139,7 +134,7 @@ impl Apply {
     /// Waits until no member holds a service of an earlier configuration, and warns of one that does not stop. The
     /// change itself stands, so that setup goes on to install it.
     fn await_removals(&self, agent: Client<'_>) -> Result<(), Failure> {
-        let mut wait = Wait::new("quorate config", self.timeout.unwrap_or(DONE_WITHIN_S));
+        let mut wait = Wait::new("quorate config", self.timeout_s.unwrap_or(DONE_WITHIN_S));
         loop {
             let Services { outdated, .. } = agent.report()?;
             let Some(Outdated { name, node, .. }) = outdated.iter().find(|old| !old.stuck) else {
@@ -154,19 +149,9 @@ impl Apply {
 
     /// Applies the configuration in which the services have their old settings, waits for these `names`, and fails.
     /// `list`: the services that are stuck.
-    fn take_back(
-        &self,
-        agent: Client<'_>,
-        restored: &Cluster,
-        list: &str,
-        names: &[String],
-        text: Option<&str>,
-    ) -> Result<Exit, Failure> {
+    fn take_back(&self, agent: Client<'_>, restored: &Cluster, list: &str, names: &[String]) -> Result<Exit, Failure> {
         remark(format_args!("Taking the change of the services back, so that {list} can run again."));
-        send(agent, &file::encode(&self.file, restored)?, SocketQuery::ConfigApply(""))?;
-        if let Some(text) = text {
-            self.renumber(text, restored.version);
-        }
+        send(agent, &file::encode(self.path, restored)?, SocketQuery::ConfigApply(""))?;
         let exit = self.await_effect(agent, Settings::from_cluster(restored).stamp(), "", names)?;
         if exit != Exit::Ok {
             return Ok(exit);
@@ -179,42 +164,12 @@ impl Apply {
         Err((Exit::No, why))
     }
 
-    /// Gives the file of a change that was taken back this version, so that the next attempt does not count as stale.
-    fn renumber(&self, applied: &str, version: u32) {
-        // Setup sends its file through a pipe.
-        let path = if self.file.is_file() { &self.file } else { Path::new(SOURCE) };
-        let Ok(text) = fs::read_to_string(path) else { return };
-        if version::set(&text, version) == version::set(applied, version) {
-            let _ = version::write_back(path, &text, version);
-        }
-    }
-
-    /// Refuses a change that would bypass setup, which also prepares each machine and its next boot.
-    fn leave_to_setup(&self) -> Result<(), Failure> {
-        let is_other_agent =
-            self.socket.as_deref().is_some_and(|name| socket::path(name) != socket::path(socket::NAME));
-        if self.running_only || self.dry_run || is_other_agent || !is_made_by_setup() {
-            return Ok(());
-        }
-        let why = "This cluster was created by `quorate setup`. Make the change in /etc/quorate/cluster.toml, and run \
-                   `quorate setup`. In an emergency without ssh, --running-only changes the running cluster, but not \
-                   what its nodes boot with";
-        Err((Exit::Config, why.into()))
-    }
-
     /// Ends a run whose contents are active already. An earlier run may have given up waiting for their effect.
-    fn confirm_active(&self, agent: Client<'_>, loaded: &Loaded) -> Result<Exit, Failure> {
-        let ConfigStatus { active, .. } = agent.report()?;
-        say("No differences from the running configuration.");
-        if loaded.cluster.version != active.version && !version::is_missing(loaded) {
-            say(format_args!("Before you make an image of this file, write version = {}.", active.version));
-        }
-        if self.dry_run {
-            return Ok(Exit::Ok);
-        }
+    pub fn confirm_active(&self) -> Result<Exit, Failure> {
+        let ConfigStatus { active, .. } = self.agent.report()?;
         let stuck =
-            if loaded.cluster.services.is_empty() { Vec::new() } else { take_back::still_stuck(&agent.report()?) };
-        self.await_effect(agent, ConfigStamp { version: active.version, digest: active.digest }, "", &stuck)
+            if self.cluster.services.is_empty() { Vec::new() } else { take_back::still_stuck(&self.agent.report()?) };
+        self.await_effect(self.agent, ConfigStamp { version: active.version, digest: active.digest }, "", &stuck)
     }
 
     /// Waits for the configuration, for its copy, for its disks, and for these services. `approvals`: see `follow`.
@@ -228,7 +183,7 @@ impl Apply {
         match self.follow(config, approvals)? {
             Exit::Ok => {
                 self.await_copy(agent)?;
-                await_disks(agent, Wait::new("quorate config", self.timeout.unwrap_or(DONE_WITHIN_S)))?;
+                await_disks(agent, Wait::new("quorate config", self.timeout_s.unwrap_or(DONE_WITHIN_S)))?;
                 self.follow_services(services)
             }
             exit => Ok(exit),
@@ -237,7 +192,7 @@ impl Apply {
 
     /// Waits until the quorum disk has the active configuration, and says what is left for the operator to do.
     fn await_copy(&self, agent: Client<'_>) -> Result<(), Failure> {
-        let mut wait = Wait::new("quorate config", self.timeout.unwrap_or(TIMEOUT_S));
+        let mut wait = Wait::new("quorate config", self.timeout_s.unwrap_or(TIMEOUT_S));
         loop {
             let Reply { state, text, .. }: Reply = agent.poll(SocketQuery::ConfigStore)?;
             if state == State::Done {
@@ -255,12 +210,18 @@ impl Apply {
     }
 
     /// Refuses a removal before the question, where the agent would refuse it afterwards.
-    fn check_removed(&self, agent: Client<'_>, running: &Cluster, next: &Cluster) -> Result<(), Failure> {
+    fn check_removed(
+        &self,
+        agent: Client<'_>,
+        running: &Cluster,
+        next: &Cluster,
+        is_dry_run: bool,
+    ) -> Result<(), Failure> {
         if let Err(why) = change::removes_only(&self.is_off.join(","), running, next)
             && agent.report::<Status>()?.gate_open.is_some()
         {
-            if !self.dry_run {
-                return Err((Exit::Config, format!("{}: {why}", self.file.display())));
+            if !is_dry_run {
+                return Err((Exit::Config, format!("{}: {why}", self.path.display())));
             }
             say("A removed node must be switched off for good, and named with --is-off.");
         }
@@ -278,10 +239,10 @@ impl Apply {
 
     /// Waits until each of these services runs or has failed.
     fn follow_services(&self, names: &[String]) -> Result<Exit, Failure> {
-        let mut wait = Wait::new("quorate config", self.timeout.unwrap_or(DONE_WITHIN_S));
+        let mut wait = Wait::new("quorate config", self.timeout_s.unwrap_or(DONE_WITHIN_S));
         let mut failure: Option<Failure> = None;
         for name in names {
-            match wait.until_done(Client::new(self.socket.as_deref()), || SocketQuery::Settled(name)) {
+            match wait.until_done(self.agent, || SocketQuery::Settled(name)) {
                 Ok::<Reply, _>(reply) => say(reply.text.trim_end()),
                 // One service can hold up several others.
                 Err(new) if failure.as_ref() == Some(&new) => {}
@@ -302,12 +263,11 @@ impl Apply {
     /// Reports the progress until the configuration is active here. `approvals`: the lines that it may need in
     /// each node's list of allowed resources.
     fn follow(&self, config: ConfigStamp, approvals: &str) -> Result<Exit, Failure> {
-        let until = Instant::now() + Duration::from_secs(self.timeout.unwrap_or(TIMEOUT_S));
+        let until = Instant::now() + Duration::from_secs(self.timeout_s.unwrap_or(TIMEOUT_S));
         let mut hint_at = (!approvals.is_empty()).then(|| Instant::now() + REFUSED_AFTER);
         let mut printed = String::new();
         loop {
-            let Reply { state, text, value } =
-                Client::new(self.socket.as_deref()).poll::<Activation>(SocketQuery::IsActive(config))?;
+            let Reply { state, text, value } = self.agent.poll::<Activation>(SocketQuery::IsActive(config))?;
             text.lines().filter(|line| printed.lines().all(|old| old != *line)).for_each(say);
             printed = text;
             match state {
@@ -330,7 +290,7 @@ impl Apply {
                 ));
             }
             if now >= until {
-                let status: ConfigStatus = Client::new(self.socket.as_deref()).report()?;
+                let status: ConfigStatus = self.agent.report()?;
                 if status.active.version == config.version {
                     remark("Gave up waiting. The configuration is active; the lines above say what is still due.");
                     return Ok(Exit::Timeout);
@@ -356,14 +316,6 @@ fn dry_run(running: &Cluster, next: &Cluster, approvals: &str) -> Result<Exit, F
         say(format_args!("Every node needs these lines in /etc/quorate/allowed:{approvals}"));
     }
     Ok(Exit::Ok)
-}
-
-/// Has the agent examine a configuration, without staging it.
-pub(crate) fn examine(socket: Option<&str>, path: &Path, loaded: &Loaded) -> Result<(), Failure> {
-    let agent = Client::new(socket).within(ANSWER_WITHIN);
-    let Some(version) = version::count(agent, path, loaded)? else { return Ok(()) };
-    let blob = file::encode(path, &Cluster { version, ..(*loaded.cluster).clone() })?;
-    send(agent, &blob, SocketQuery::ConfigExamine)
 }
 
 /// The agent's sentence for a running service that the compiled configuration would leave down.

@@ -3,6 +3,7 @@
 pub(crate) mod apply;
 pub(crate) mod disks;
 pub(crate) mod heuristics;
+pub(crate) mod local;
 pub(crate) mod numbering;
 pub mod preview;
 pub(crate) mod running;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use argh::{ArgsInfo, FromArgs};
 
-use crate::admin::change::apply;
+use crate::admin::change::local;
 use crate::api::{Exit, Failure};
 
 /// Switch the running cluster to a configuration.
@@ -47,6 +47,6 @@ pub(super) struct Apply {
 impl Apply {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let Apply { file, dry_run, force, running_only, is_off, yes, timeout, socket } = self;
-        apply::Apply { file, dry_run, force, running_only, is_off, yes, timeout, socket }.run()
+        local::Apply { file, base: None, dry_run, force, running_only, is_off, yes, timeout, socket }.run()
     }
 }

@@ -16,7 +16,7 @@ use argh::{ArgsInfo, FromArgs};
 
 use super::control::ask::ask;
 use super::term::{print_error, print_text};
-use crate::admin::change::apply::examine;
+use crate::admin::change::local::Apply;
 use crate::admin::change::{running, version};
 use crate::admin::text::difference::{Changes, differences, version_stands};
 use crate::admin::text::file::{self, INSTALLED};
@@ -123,7 +123,7 @@ impl Check {
             }
         }
         if self.running {
-            examine(self.socket.as_deref(), path, &loaded)?;
+            Apply { file: path.clone(), socket: self.socket.clone(), ..Apply::default() }.examine(&loaded)?;
         }
         let cluster = &loaded.cluster;
         let on_network = cluster.nodes.iter().flat_map(|node| &node.addresses).any(|address| !address.ip.is_loopback());

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use super::options::{Options, code, refuse, waited};
-use crate::admin::change::apply::is_made_by_setup;
+use crate::admin::change::local::is_made_by_setup;
 use crate::admin::prepare::wishes::Start;
 use crate::admin::text::source::SOURCE;
 use crate::api::report::{Node, NodeState, Nodes};
