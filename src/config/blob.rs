@@ -25,6 +25,9 @@ use crate::base::limits::BLOB_BYTES_MAX;
 /// First bytes of every blob.
 pub const MAGIC: [u8; 4] = *b"QRTC";
 
+/// Format 3 leaves this much of `BLOB_BYTES_MAX` free, for its encryption and for the record of the next secrets.
+pub const SPARE_BYTES: usize = 128;
+
 const HEAD: usize = 12;
 const TAIL: usize = 4;
 
@@ -33,6 +36,11 @@ pub fn fingerprint(bytes: &[u8]) -> u64 {
     let length = bytes.first_chunk::<HEAD>().map(|head| u32::from_le_bytes([head[8], head[9], head[10], head[11]]));
     let blob = length.and_then(|length| bytes.get(..(length as usize).checked_add(HEAD + TAIL)?)).unwrap_or(bytes);
     Sha256::digest(blob).iter().take(size_of::<u64>()).fold(0, |number, byte| number << 8 | u64::from(*byte))
+}
+
+/// The format that a blob names. Nothing else is checked.
+pub fn format_of(bytes: &[u8]) -> Option<Format> {
+    Format::numbered(u16::from_le_bytes(*bytes.strip_prefix(&MAGIC)?.first_chunk()?))
 }
 
 /// Why a blob is invalid.
@@ -105,7 +113,7 @@ pub fn encode<'b>(cluster: &Cluster, buffer: &'b mut [u8]) -> Result<&'b [u8], B
         Format::Two => format_2::encode(cluster, &mut buffer[HEAD..room]),
         Format::Three => postcard::to_slice(cluster, &mut buffer[HEAD..room]).ok().map(|payload| payload.len()),
     };
-    let length = length.ok_or(BlobError::Full)?;
+    let length = length.filter(|length| *length <= payload_bytes_max(cluster.format)).ok_or(BlobError::Full)?;
     buffer[..4].copy_from_slice(&MAGIC);
     buffer[4..6].copy_from_slice(&cluster.format.number().to_le_bytes());
     buffer[6..8].fill(0);
@@ -128,7 +136,7 @@ pub fn decode(bytes: &[u8]) -> Result<Cluster, BlobError> {
     let version = u16::from_le_bytes([head[4], head[5]]);
     let format = Format::numbered(version).ok_or(BlobError::Version(version))?;
     let length = u32::from_le_bytes([head[8], head[9], head[10], head[11]]) as usize;
-    if length > BLOB_BYTES_MAX {
+    if length > payload_bytes_max(format) {
         return Err(BlobError::Short);
     }
     let end = HEAD + length;
@@ -143,6 +151,13 @@ pub fn decode(bytes: &[u8]) -> Result<Cluster, BlobError> {
     let cluster = cluster.filter(|cluster| cluster.format == format).ok_or(BlobError::Payload)?;
     accept(&cluster)?;
     Ok(cluster)
+}
+
+const fn payload_bytes_max(format: Format) -> usize {
+    match format {
+        Format::Two => BLOB_BYTES_MAX,
+        Format::Three => BLOB_BYTES_MAX - HEAD - TAIL - SPARE_BYTES,
+    }
 }
 
 /// Checks the configuration, and that the nodes are sorted.

@@ -3,7 +3,7 @@
 //!
 //! The area follows the node records. Each [`Place`] has room for two copies of one configuration: one signed with the
 //! configuration's own key, one with its previous key if it has one. A copy consists of a record and, in the units
-//! after it, the blob (`config::blob`, with its secrets encrypted).
+//! after it, the blob, covered as `config::secrets` describes.
 //!
 //! This area is a cache, not evidence. A node reads a configuration from here only after a view or a slot has shown
 //! that it is active. So it does not matter which node wrote last, or what an interrupted write left.
@@ -13,6 +13,7 @@ use super::record::{self, CRC_OFFSET, RecordError, VERSION, first_record, seal};
 use crate::base::key::TAG_BYTES;
 use crate::base::limits::BLOB_BYTES_MAX;
 use crate::base::{ClusterId, ConfigStamp, Key};
+use crate::config::secrets;
 
 /// First bytes of every copy.
 pub const MAGIC: &[u8; 4] = b"QRTK";
@@ -120,6 +121,18 @@ pub fn decode<'c>(
     let blob = copy.get(unit.bytes()..)?.get(..length)?;
     let tag = &record[TAGGED..TAGGED + TAG_BYTES];
     keys.iter().flatten().any(|key| key.verifies(&[&record[..TAGGED], blob], tag)).then_some(blob)
+}
+
+/// Is this a whole copy that is encrypted under one of these keys, with nothing behind it?
+pub fn is_encrypted(copy: &[u8], unit: Unit, cluster: ClusterId, keys: &[Option<Key>]) -> bool {
+    let blob = named(first_record(copy), cluster).ok().and_then(|config| decode(copy, unit, cluster, config, keys));
+    blob.is_some_and(|blob| secrets::is_encrypted(blob) && record::blank(&copy[unit.bytes() + blob.len()..]).is_ok())
+}
+
+/// Does the copy `stored` make it needless to write `blob` of the same configuration? A node whose image has format 2
+/// must not replace an encrypted copy.
+pub fn stands_for(stored: &[u8], blob: &[u8]) -> bool {
+    stored == blob || (secrets::is_encrypted(stored) && !secrets::is_encrypted(blob))
 }
 
 #[cfg(test)]

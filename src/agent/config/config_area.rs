@@ -27,6 +27,8 @@ const KEEP_AFTER_MS: u64 = 2_000;
 const RETRY_MS: u64 = 30_000;
 /// The number of steps that store a configuration; see `keep`.
 const STEPS: u32 = 4;
+/// The steps that follow in format 3.
+const WIPING_STEPS: u32 = 2;
 /// Interval between searches for a configuration.
 const SEARCH_MS: u64 = 2_000;
 
@@ -41,8 +43,8 @@ pub trait Area: Send {
         key: &Key,
         memory: &mut [u8],
     ) -> Result<(), AreaError>;
-    /// Ensures that this copy is erased.
-    fn wipe(&mut self, copy: (Place, usize), memory: &mut [u8]) -> Result<(), AreaError>;
+    /// Ensures that this copy is erased, unless it is encrypted as a whole under one of the keys `spared`.
+    fn wipe(&mut self, copy: (Place, usize), spared: &[Option<Key>], memory: &mut [u8]) -> Result<(), AreaError>;
     /// Returns the blob of this configuration.
     fn read<'m>(
         &mut self,
@@ -61,7 +63,7 @@ struct Job {
 
 enum Task {
     Write { copy: (Place, usize), key: Key },
-    Wipe((Place, usize)),
+    Wipe { copy: (Place, usize), spared: [Option<Key>; KEYS] },
     Read([Option<Key>; KEYS]),
 }
 
@@ -156,7 +158,7 @@ impl ConfigArea {
     }
 
     /// Collects the finished job and, unless this node is leaving, submits the next. Returns a configuration that was
-    /// read, with its secrets still encrypted.
+    /// read, still covered.
     pub fn turn(
         &mut self,
         now_ms: u64,
@@ -165,7 +167,7 @@ impl ConfigArea {
         configs: &mut Configs,
         keys: &[Option<Key>; KEYS],
     ) -> Option<(ConfigStamp, &Blob)> {
-        let found = self.take_done(now_ms);
+        let found = self.take_done(now_ms, steps(configs));
         if !stays {
             return None;
         }
@@ -174,14 +176,14 @@ impl ConfigArea {
             match wanted {
                 Some(config) => self.search(now_ms, config, keys),
                 None if self.is_ahead_due(node) => self.keep_ahead(configs),
-                None => self.keep(now_ms, node, configs),
+                None => self.keep(now_ms, node, configs, keys),
             }
         }
         found.and_then(|config| Some((config, self.blob.as_deref()?)))
     }
 
     /// Collects the finished job. Returns the configuration if one was found.
-    fn take_done(&mut self, now_ms: u64) -> Option<ConfigStamp> {
+    fn take_done(&mut self, now_ms: u64, steps: u32) -> Option<ConfigStamp> {
         let Done { config, blob, what } = self.thread.collect()?;
         self.blob = Some(blob);
         if std::mem::take(&mut self.has_job_ahead) {
@@ -192,7 +194,7 @@ impl ConfigArea {
             Outcome::Nothing => {}
             Outcome::Kept => {
                 self.kept.1 += 1;
-                self.copy = if self.kept.1 == STEPS { DiskCopy::Stored(now_ms) } else { DiskCopy::Unknown };
+                self.copy = if self.kept.1 == steps { DiskCopy::Stored(now_ms) } else { DiskCopy::Unknown };
             }
             Outcome::Failed(why, copy) => {
                 self.copy = copy;
@@ -236,8 +238,8 @@ impl ConfigArea {
 
     /// Stores the active configuration if an active view uses it, and this node coordinates or was asked. Writes the
     /// previous-key copy first, which nodes with older images need, and finishes by erasing the previous-key copies in
-    /// the other places.
-    fn keep(&mut self, now_ms: u64, node: &Node, configs: &mut Configs) {
+    /// the other places. In format 3 it also erases those that are clear, or that a dropped secret could open.
+    fn keep(&mut self, now_ms: u64, node: &Node, configs: &mut Configs, keys: &[Option<Key>; KEYS]) {
         let (config, _) = node.configs_of(node.id());
         let is_asked = self.asked == config;
         let is_keeper = is_asked || node.coordinator() == Some(node.id());
@@ -256,19 +258,25 @@ impl ConfigArea {
             return;
         }
         let Some(blob) = &mut self.blob else { return };
-        let place = Place::of(config.version);
+        let (place, other) = (Place::of(config.version), Place::of(config.version.wrapping_add(1)));
+        let wipe = |copy| Task::Wipe { copy, spared: [const { None }; KEYS] };
+        let wipe_readable = |copy| Task::Wipe { copy, spared: keys.clone() };
         let what = match self.kept.1 {
             0 => match configs.cover_for_disk(config, 1, blob) {
                 Some(key) => Task::Write { copy: (place, 1), key },
-                None => Task::Wipe((place, 1)),
+                None => wipe((place, 1)),
             },
             1 => match configs.cover_for_disk(config, 0, blob) {
                 Some(key) => Task::Write { copy: (place, 0), key },
                 None => return,
             },
+            2 => wipe((other, 1)),
+            3 if configs.next().is_none() => wipe((Place::Ahead, 1)),
             // The copy of a pending change stays, until the next activation.
-            3 if configs.next().is_none() => Task::Wipe((Place::Ahead, 1)),
-            2 | 3 => Task::Wipe((Place::of(config.version.wrapping_add(1)), 1)),
+            3 if configs.is_encrypted() => wipe_readable((Place::Ahead, 1)),
+            3 => wipe((other, 1)),
+            4 if configs.is_encrypted() => wipe_readable((other, 0)),
+            5 if configs.is_encrypted() => wipe_readable((Place::Ahead, 0)),
             _ => return,
         };
         self.submit(config, what);
@@ -280,6 +288,10 @@ impl ConfigArea {
             self.blob = Some(job.blob);
         }
     }
+}
+
+fn steps(configs: &Configs) -> u32 {
+    if configs.is_encrypted() { STEPS + WIPING_STEPS } else { STEPS }
 }
 
 fn run(job: Job, opener: &mut Opener<dyn Area>, memory: &mut [u8]) -> Done {
@@ -295,8 +307,8 @@ fn run(job: Job, opener: &mut Opener<dyn Area>, memory: &mut [u8]) -> Done {
                 device.write(config, *copy, &blob, key, memory).map_err(failed)?;
                 Ok(Outcome::Kept)
             }
-            Task::Wipe(copy) => {
-                device.wipe(*copy, memory).map_err(failed)?;
+            Task::Wipe { copy, spared } => {
+                device.wipe(*copy, spared, memory).map_err(failed)?;
                 Ok(Outcome::Kept)
             }
             Task::Read(keys) => match device.read(config, keys, memory).map_err(failed)? {
@@ -341,7 +353,7 @@ mod tests {
             self.0.map(drop).ok_or(AreaError::Disk(BlockError::NotADisk))
         }
 
-        fn wipe(&mut self, _: (Place, usize), _: &mut [u8]) -> Result<(), AreaError> {
+        fn wipe(&mut self, _: (Place, usize), _: &[Option<Key>], _: &mut [u8]) -> Result<(), AreaError> {
             Ok(())
         }
 

@@ -1,10 +1,11 @@
-//! Exchanges configurations with peers and the quorum disk: in chunks, and with their secrets encrypted.
+//! Exchanges configurations with peers and the quorum disk: in chunks, and and covered as `config::secrets` describes.
 
-use super::reconfigure::{Blob, Configs, encode};
+use super::reconfigure::{Blob, Configs};
 use super::refusal::{Refusal, because};
+use crate::base::limits::BLOB_BYTES_MAX;
 use crate::base::{ConfigStamp, Key, NodeId};
 use crate::cluster::{Node, Settings};
-use crate::config::{Cluster, blob, secrets};
+use crate::config::{Cluster, Format, blob, secrets};
 use crate::wire::message::CONFIG_CHUNK_BYTES;
 use crate::wire::{Keys, Message};
 
@@ -14,6 +15,13 @@ pub(super) const ASK_AGAIN_MS: u64 = 250;
 pub(super) const REFUSED_MS: u64 = 10_000;
 /// Fetching from peers is suspended for this long after each chunk uploaded by an operator.
 pub(super) const OPERATOR_MS: u64 = 1_000;
+
+pub(super) fn cover(cluster: &mut Cluster, key: &Key, config: ConfigStamp, into: &mut Blob) -> Option<()> {
+    let _ = into.resize_default(BLOB_BYTES_MAX);
+    let length = secrets::cover(cluster, key, config, into).ok();
+    into.truncate(length.unwrap_or(0));
+    length.map(drop)
+}
 
 impl Configs {
     /// Decrypts and checks a configuration from a peer or the quorum disk. Returns the settings for the core.
@@ -25,10 +33,11 @@ impl Configs {
         running: &Cluster,
     ) -> Result<Settings, Refusal> {
         for key in keys.all().iter().flatten() {
-            let mut cluster = blob::decode(&self.incoming).map_err(because)?;
-            secrets::encrypt(&mut cluster, key, expected);
-            if Settings::from_cluster(&cluster).stamp() == expected {
-                return self.accept(&cluster, node, running);
+            let uncovered = secrets::uncover(&mut self.incoming, key, expected);
+            if let Some(cluster) = uncovered.as_ref().map_err(because)?
+                && Settings::from_cluster(cluster).stamp() == expected
+            {
+                return self.accept(cluster, node, running);
             }
         }
         Err(because(
@@ -91,20 +100,24 @@ impl Configs {
         let mut cluster = blob::decode(&held.1).ok()?;
         let key = [Some(cluster.key), cluster.previous_key].get(copy).copied().flatten()?;
         let key = Key::new(&key);
-        secrets::encrypt(&mut cluster, &key, config);
-        encode(&cluster, into).ok()?;
+        cover(&mut cluster, &key, config, into)?;
         Some(key)
     }
 
-    /// The blob of the active or staged configuration, for a peer that has this key.
+    /// Is the active configuration encrypted as a whole?
+    pub fn is_encrypted(&self) -> bool {
+        blob::format_of(&self.running.1) > Some(Format::Two)
+    }
+
+    /// The blob of the active or staged configuration, for a peer that signs with this key.
     fn cover_for(&mut self, config: ConfigStamp, key: &Key) -> Option<&Blob> {
         let is = Some((config, key.clone()));
         if self.outgoing_is != is {
             let held = [&self.running, &self.next].into_iter().find(|held| held.0 == config)?;
             let mut cluster = blob::decode(&held.1).ok()?;
-            secrets::encrypt(&mut cluster, key, config);
+            let key = secrets::key_for_peer(&cluster, key);
             self.outgoing_is = None;
-            encode(&cluster, &mut self.outgoing).ok()?;
+            cover(&mut cluster, &key, config, &mut self.outgoing)?;
             self.outgoing_is = is;
         }
         Some(&self.outgoing)

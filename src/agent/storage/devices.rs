@@ -214,8 +214,8 @@ impl Area for KeptOn {
         self.guarded(|area| area.write(config, copy, blob, key, memory))
     }
 
-    fn wipe(&mut self, copy: (Place, usize), memory: &mut [u8]) -> Result<(), AreaError> {
-        self.guarded(|area| area.wipe(copy, memory))
+    fn wipe(&mut self, copy: (Place, usize), spared: &[Option<Key>], memory: &mut [u8]) -> Result<(), AreaError> {
+        self.guarded(|area| area.wipe(copy, spared, memory))
     }
 
     fn read<'m>(

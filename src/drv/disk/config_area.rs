@@ -88,20 +88,27 @@ impl ConfigArea {
         let (unit, cluster, at) = (self.unit, self.expect.cluster, self.unit.config_offset(place, copy) as u64);
         let memory = &mut memory[..unit.config_bytes()];
         self.file.read_at(memory, at)?;
-        if config_area::decode(memory, unit, cluster, config, &[Some(key.clone())]) == Some(blob) {
+        let stored = config_area::decode(memory, unit, cluster, config, &[Some(key.clone())]);
+        if stored.is_some_and(|stored| config_area::stands_for(stored, blob)) {
             return Ok(());
         }
         config_area::encode(cluster, config, blob, key, unit, memory);
         Ok(self.file.write_at(memory, at)?)
     }
 
-    /// Ensures that this copy is erased.
-    pub fn wipe(&self, (place, copy): (Place, usize), memory: &mut [u8]) -> Result<(), AreaError> {
+    /// Ensures that this copy is erased, unless it is encrypted as a whole under one of the keys `spared`.
+    pub fn wipe(
+        &self,
+        (place, copy): (Place, usize),
+        spared: &[Option<Key>],
+        memory: &mut [u8],
+    ) -> Result<(), AreaError> {
         self.is_ours(memory)?;
         let at = self.unit.config_offset(place, copy) as u64;
         let memory = &mut memory[..self.unit.config_bytes()];
         self.file.read_at(memory, at)?;
-        if memory.iter().all(|byte| *byte == 0) {
+        let is_blank = memory.iter().all(|byte| *byte == 0);
+        if is_blank || config_area::is_encrypted(memory, self.unit, self.expect.cluster, spared) {
             return Ok(());
         }
         memory.fill(0);
@@ -187,7 +194,7 @@ mod tests {
         }
         assert_eq!(area.read(CONFIG, &keys(1), &mut memory).unwrap(), Some(&b"blob"[..]), "the first copy must remain");
         assert_eq!(area.read(CONFIG, &keys(3), &mut memory).unwrap(), None);
-        area.wipe((Place::Even, 1), &mut memory).unwrap();
+        area.wipe((Place::Even, 1), &keys(2), &mut memory).unwrap();
         assert_eq!(
             area.read(CONFIG, &keys(2), &mut memory).unwrap(),
             None,
@@ -207,6 +214,22 @@ mod tests {
     }
 
     #[test]
+    fn an_encrypted_copy_is_not_replaced_by_a_clear_one_and_is_wiped_only_with_its_key_gone() {
+        let path = disk("encrypted", Unit::SMALLEST.whole_bytes(), 7);
+        let mut memory = copy_memory();
+        let area = ConfigArea::open(&path, expect()).unwrap();
+        let (copy, encrypted) = ((Place::Even, 0), &b"QRTC\x03\0\x01\0\0\0\0\0secret"[..]);
+        for blob in [b"clear", encrypted, b"clear"] {
+            area.write(CONFIG, copy, blob, &Key::new(&[1; 32]), &mut memory).unwrap();
+        }
+        for (spared, left) in [(1, Some(encrypted)), (2, None)] {
+            area.wipe(copy, &keys(spared), &mut memory).unwrap();
+            assert_eq!(area.read(CONFIG, &keys(1), &mut memory).unwrap(), left);
+        }
+        std::fs::remove_file(path).unwrap();
+    }
+
+    #[test]
     fn a_foreign_disk_is_not_written() {
         let whole = Unit::SMALLEST.whole_bytes();
         for (name, bytes, cluster) in [("other", whole, 8), ("small", whole - 1024, 7)] {
@@ -217,7 +240,8 @@ mod tests {
             let error = area.write(CONFIG, (Place::Even, 0), b"blob", &Key::new(&[1; 32]), &mut memory).unwrap_err();
             assert_eq!(matches!(error, AreaError::Small { .. }), name == "small", "{error}");
             assert!(
-                area.read(CONFIG, &keys(1), &mut memory).is_err() && area.wipe((Place::Even, 0), &mut memory).is_err()
+                area.read(CONFIG, &keys(1), &mut memory).is_err()
+                    && area.wipe((Place::Even, 0), &[], &mut memory).is_err()
             );
             assert_eq!(std::fs::read(&path).unwrap(), before, "{name}");
             std::fs::remove_file(path).unwrap();

@@ -13,6 +13,7 @@ mod mounts;
 mod priority;
 mod probes;
 mod requests;
+mod secrets;
 mod signed;
 mod standard_error;
 mod uplink;

@@ -1,11 +1,11 @@
 //! Changes of the configuration that a running cluster may make. Agent and core check them independently.
 
 use quorate::base::limits::BLOB_BYTES_MAX;
-use quorate::base::{Key, NodeId};
+use quorate::base::{ConfigStamp, Key, NodeId};
 use quorate::cluster::Settings;
 use quorate::config::build::Loopback;
 use quorate::config::console::Password;
-use quorate::config::{Cluster, DataDisk, Demand, Login, blob, change, secrets};
+use quorate::config::{Cluster, DataDisk, Demand, Format, Login, blob, change, secrets};
 
 fn node(id: u8) -> NodeId {
     NodeId::new(id).unwrap()
@@ -137,24 +137,61 @@ fn configurations_with_different_keys_have_different_stamps() {
     assert_ne!(Settings::from_cluster(&before).stamp(), Settings::from_cluster(&after).stamp());
 }
 
+/// The bytes that a reader with the key `[9; 32]` gets.
+fn covered(cluster: &Cluster) -> Vec<u8> {
+    let (stamp, mut bytes) = (Settings::from_cluster(cluster).stamp(), vec![0; BLOB_BYTES_MAX]);
+    let length = secrets::cover(&mut cluster.clone(), &Key::new(&[9; 32]), stamp, &mut bytes).unwrap();
+    bytes[..length].to_vec()
+}
+
 #[test]
 fn a_configuration_is_sent_without_readable_secrets() {
-    let mut open = Cluster { previous_key: Some([9; 32]), ..cluster(3) };
-    let password = Password { iterations: 10_000, salt: [1; 16], hash: [5; 32] };
-    open.console.login = Some(Login { password, idle_s: 600 });
-    let stamp = Settings::from_cluster(&open).stamp();
-    let mut covered = open.clone();
-    secrets::encrypt(&mut covered, &Key::new(&[9; 32]), stamp);
-    let mut bytes = vec![0; BLOB_BYTES_MAX];
-    let bytes = blob::encode(&covered, &mut bytes).unwrap();
-    assert!(!bytes.windows(8).any(|window| [[7; 8], [9; 8], [5; 8]].iter().any(|secret| window == secret)));
-    // If both keys were encrypted with one pad, their difference would be visible.
-    assert!((0..32).any(|at| covered.key[at] ^ covered.previous_key.unwrap()[at] != 7 ^ 9));
-    let mut wrong = covered.clone();
-    secrets::encrypt(&mut wrong, &Key::new(&[7; 32]), stamp);
-    assert_ne!(wrong, open);
-    secrets::encrypt(&mut covered, &Key::new(&[9; 32]), stamp);
-    assert_eq!(covered, open);
+    for format in [Format::Two, Format::Three] {
+        let mut open = Cluster { format, previous_key: Some([9; 32]), ..cluster(3) };
+        let password = Password { iterations: 10_000, salt: [1; 16], hash: [5; 32] };
+        open.console.login = Some(Login { password, idle_s: 600 });
+        let (stamp, mut bytes) = (Settings::from_cluster(&open).stamp(), covered(&open));
+        assert!(!bytes.windows(8).any(|window| [[7; 8], [9; 8], [5; 8]].iter().any(|secret| window == secret)));
+        if format == Format::Two {
+            // If both keys were encrypted with one pad, their difference would be visible.
+            let hidden = blob::decode(&bytes).unwrap();
+            assert!((0..32).any(|at| hidden.key[at] ^ hidden.previous_key.unwrap()[at] != 7 ^ 9));
+        }
+        assert_ne!(secrets::uncover(&mut bytes, &Key::new(&[7; 32]), stamp), Ok(Some(open.clone())));
+        assert_eq!(secrets::uncover(&mut bytes, &Key::new(&[9; 32]), stamp), Ok(Some(open)));
+    }
+}
+
+/// A stamp does not cover the console's settings.
+#[test]
+fn configurations_with_one_stamp_share_no_nonce() {
+    let (one, mut other) = (cluster(3), cluster(3));
+    other.console.read_group = Some(4);
+    assert_eq!(Settings::from_cluster(&one).stamp(), Settings::from_cluster(&other).stamp());
+    assert_ne!(covered(&one)[12..36], covered(&other)[12..36]);
+    assert_eq!(covered(&one), covered(&one), "all nodes write the same copy");
+}
+
+#[test]
+fn format_3_is_taken_only_whole_and_encrypted() {
+    let (open, key) = (cluster(3), Key::new(&[9; 32]));
+    let (stamp, good) = (Settings::from_cluster(&open).stamp(), covered(&open));
+    let is_taken = |bytes: &[u8], stamp| matches!(secrets::uncover(&mut bytes.to_vec(), &key, stamp), Ok(Some(_)));
+    for at in 0..good.len() {
+        let mut bad = good.clone();
+        bad[at] ^= 1;
+        assert!(!is_taken(&bad, stamp) && !is_taken(&good[..at], stamp), "byte {at}");
+    }
+    assert!(is_taken(&good, stamp) && !is_taken(&good, ConfigStamp { version: 9, ..stamp }));
+    assert!(!is_taken(blob::encode(&open, &mut [0; BLOB_BYTES_MAX]).unwrap(), stamp));
+}
+
+#[test]
+fn a_secret_travels_only_under_one_that_its_configuration_names() {
+    let [old, new] = [[7; 32], [8; 32]].map(|key| Key::new(&key));
+    let next = Cluster { key: [8; 32], ..cluster(3) };
+    assert!(secrets::key_for_peer(&next, &old) == new);
+    assert!(secrets::key_for_peer(&Cluster { previous_key: Some([7; 32]), ..next }, &old) == old);
 }
 
 #[test]

@@ -6,7 +6,6 @@ use crate::base::trace::Ring;
 use crate::base::{Incarnation, NodeSet, Nonce, Term, ViewId};
 use crate::cluster::event::{Actions, Boot, Event};
 use crate::config::build::Loopback;
-use crate::config::secrets;
 use crate::disk::NodeFlags;
 use crate::wire::message::{CONFIG_CHUNK_BYTES, Heartbeat};
 use crate::wire::{Keys, Message};
@@ -32,8 +31,7 @@ fn booted(number: u8, settings: Settings) -> Box<Node> {
 /// The blob as transferred and as stored on the quorum disk.
 fn covered(cluster: &Cluster, key: [u8; 32], named: ConfigStamp) -> Blob {
     let (mut cluster, mut blob) = (cluster.clone(), Blob::new());
-    secrets::encrypt(&mut cluster, &Key::new(&key), named);
-    encode(&cluster, &mut blob).unwrap();
+    super::super::transfer::cover(&mut cluster, &Key::new(&key), named, &mut blob).unwrap();
     blob
 }
 
