@@ -6,6 +6,7 @@ pub mod file;
 pub mod import;
 pub(crate) mod load;
 pub(crate) mod meta_data;
+pub mod mount_options;
 pub mod services;
 pub mod source;
 pub mod warnings;

@@ -817,3 +817,43 @@ fn the_own_options_of_mount_have_their_effect() {
         }
     });
 }
+
+/// The objections to a change from a mount with the keys `old` to one with the keys `new`.
+fn objections(old: &str, new: &str) -> Vec<String> {
+    let cluster = |keys: &str| {
+        let mount = format!("{{ kind = 'mount', device = '/run/disk', directory = '/run/www', {keys} }}");
+        let text = read("configs/five-node.toml") + &format!("\n[[service]]\nname = 'web'\nresource = [{mount}]");
+        Box::new(quorate::config::schema::text::cluster(&text).unwrap())
+    };
+    quorate::admin::text::mount_options::mistakes(Some(&cluster(old)), &cluster(new))
+}
+
+#[test]
+fn the_kernel_is_asked_about_new_options_without_a_device() {
+    isolated(|| {
+        let (rig, _disk) = formatted("");
+        let old = "options = 'noatime'";
+        for (new, words) in [
+            ("type = 'ext4', options = 'noatime,data=orderd'", "option `data=orderd` (ext4: Bad value for 'data')"),
+            ("type = 'ext4', options = 'noatiem'", "could not mount /run/www: the kernel refuses the option `noatiem`"),
+            ("options = 'X-mount.subdir=a'", "cannot guard a mount with the option `X-mount.subdir=a`"),
+        ] {
+            let found = objections(old, new);
+            assert!(found.len() == 1 && found[0].contains(words), "{found:?}");
+            assert!(objections(new, new).is_empty(), "the change is not about this mount");
+        }
+        let of_xfs = "options = 'logbufs=8'";
+        for new in [
+            "type = 'ext4', options = 'nouser,users,nofail,comment=a,data=ordered,journal_path=/dev/absent'",
+            "type = 'f2fs-absent', options = 'noatiem'",
+        ] {
+            assert_eq!(objections(old, new), [""; 0]);
+        }
+        if sh("modprobe -q xfs || :; grep -w xfs /proc/filesystems || :").contains("xfs") {
+            assert_eq!(objections(old, of_xfs), [""; 0], "a standby does not know the type");
+        }
+        rig.expect(Start, Done);
+        assert_eq!(objections(old, of_xfs).len(), 1);
+        rig.expect(Stop, Done);
+    });
+}
