@@ -275,7 +275,9 @@ mod tests {
                 let (emit, opened) = std::sync::mpsc::channel();
                 if has_disks {
                     machine.qdisk = Some(disks::start_qdisk(absent_disk(emit.clone())).unwrap());
-                    machine.disks.pretend(disks::start_target(0, absent_disk(emit.clone()), None).unwrap());
+                    machine
+                        .disks
+                        .pretend(disks::start_target(0, absent_disk(emit.clone()), None, Default::default()).unwrap());
                 }
                 machine.apply(0, &action, &cluster);
                 let refused = machine.refused.pop_front();

@@ -75,7 +75,7 @@ impl Loopback<'_> {
             None => None,
         };
         let mut data = Vec::new();
-        let _ = data.push(DataDisk { device: text("data[1].device", self.data)?, id: None });
+        let _ = data.push(DataDisk { device: text("data[1].device", self.data)?, id: None, wwid: None });
         let id = if self.id == 0 { defaults::cluster_id(self.name) } else { self.id };
         let cluster = Cluster {
             name: text("cluster.name", self.name)?,
@@ -93,6 +93,7 @@ impl Loopback<'_> {
             fencing: Fencing { trust_abort: true, ..FENCING },
             locks: LOCKS,
             wait_for_all: false,
+            given_up: None,
             mounts: Vec::new(),
             workload: Workload::Nothing,
             hooks: Vec::new(),

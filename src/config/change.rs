@@ -182,6 +182,12 @@ pub fn step(before: &Cluster, after: &Cluster) -> Result<(), CheckError> {
             "add the new disks with one change, and remove the old ones with a second"
         );
     }
+    // The nodes delete the devices of such a disk, so no other disk of theirs may be named.
+    for wwid in after.given_up_wwids().iter().filter(|wwid| !before.given_up_wwids().contains(wwid)) {
+        if !before.data.iter().any(|disk| disk.unique_wwid() == Some(wwid)) {
+            return refuse!("cluster.given_up"; "{wwid} is no data disk that this change removes"; "delete it");
+        }
+    }
     let resources = |cluster: &Cluster, name: &str| {
         cluster.services.iter().find(|service| service.name == name).map(|service| service.resources_digest())
     };
@@ -228,6 +234,7 @@ pub fn take_over(running: &mut Cluster, next: &Cluster) {
         timing,
         fencing,
         wait_for_all,
+        given_up,
         mounts: _,
         workload: _,
         hooks: _,
@@ -241,6 +248,7 @@ pub fn take_over(running: &mut Cluster, next: &Cluster) {
     running.nodes.clone_from(nodes);
     running.qdisk.clone_from(qdisk);
     running.data.clone_from(data);
+    running.given_up.clone_from(given_up);
     running.services.clone_from(services);
     (running.timing, running.fencing, running.wait_for_all) = (*timing, *fencing, *wait_for_all);
 }

@@ -7,7 +7,7 @@ use core::fmt;
 
 use super::device::{self, lun_of, same_lun};
 use super::refusal::{CheckError, Report, bad_name, refuse};
-use super::{Address, Cluster, Node, TIMING, Timing, console, heuristic, hook, is_unicast, mount, service, show};
+use super::{Address, Cluster, Node, TIMING, Timing, console, heuristic, hook, is_unicast, mount, service, show, wwid};
 use crate::base::limits::{DATA_DISKS_MAX, INTERFACE_BYTES_MAX, NODES_MAX};
 use crate::base::mac;
 
@@ -42,6 +42,7 @@ pub(super) fn all(cluster: &Cluster, report: &mut dyn Report) {
     head(cluster, report);
     nodes(cluster, report);
     disks(cluster, report);
+    wwids(cluster, report);
     if report.trusts(&"node.votes") && report.trusts(&"qdisk.votes") {
         report.note(votes(cluster));
     }
@@ -343,6 +344,31 @@ fn disks(cluster: &Cluster, report: &mut dyn Report) {
                     "keep one [[data]] section for each LUN"
                 ));
             }
+        }
+    }
+}
+
+fn wwids(cluster: &Cluster, report: &mut dyn Report) {
+    for (at, disk) in (1..).zip(&cluster.data) {
+        if disk.wwid.is_some() && disk.device.starts_with("wwid:") {
+            report.note(refuse!("data[{at}].wwid"; "the name of the device has the WWID already"; "remove it"));
+        }
+        let Some(recorded) = disk.recorded_wwid() else { continue };
+        report.note(wwid::check(&format_args!("data[{at}].wwid"), recorded));
+        let mut others = (1..).zip(&cluster.data).filter(|(other, _)| *other != at);
+        if let Some((other, _)) = others.find(|(_, other)| other.unique_wwid() == Some(recorded)) {
+            report.note(refuse!("data[{at}].wwid"; "data[{other}] is the same disk"; "list each disk once"));
+        }
+    }
+    let qdisk = cluster.qdisk.as_ref().and_then(|qdisk| wwid::in_name(&qdisk.device));
+    for given_up in cluster.given_up_wwids() {
+        report.note(wwid::check(&"cluster.given_up", given_up));
+        if cluster.data.iter().filter_map(|disk| disk.unique_wwid()).chain(qdisk).any(|used| used == given_up) {
+            report.note(refuse!(
+                "cluster.given_up";
+                "{given_up} was given up, and may hold outdated data";
+                "wipe it on a machine outside the cluster, and delete it from this list"
+            ));
         }
     }
 }

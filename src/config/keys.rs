@@ -9,6 +9,7 @@ use heapless::{String, Vec};
 use super::hook::Kinds;
 use super::refusal::{CheckError, refuse};
 use super::service::CheckCommand;
+use super::wwid::GivenUp;
 use super::{Address, Demand, Format};
 use crate::base::{ClusterId, DiskSet, NodeId, ServiceSet};
 
@@ -164,6 +165,7 @@ setting! {
     CheckCommand: List;
     ServiceSet: List;
     DiskSet: List;
+    GivenUp: List;
 }
 
 impl Setting for Demand {

@@ -25,6 +25,7 @@ pub mod secrets;
 pub mod service;
 pub mod show;
 pub mod tables;
+pub mod wwid;
 
 pub use console::Login;
 pub use format::Format;
@@ -99,6 +100,18 @@ impl Node {
     /// The name or MAC address of the card that the agent owns in the network with this index.
     pub fn own_card(&self, network: usize) -> Option<&str> {
         self.interfaces.get(network).map(|card| card.as_str()).filter(|card| !card.is_empty())
+    }
+}
+
+impl DataDisk {
+    /// The WWID that its `wwid` binds it to.
+    pub fn recorded_wwid(&self) -> Option<&str> {
+        self.wwid.as_deref().filter(|wwid| *wwid != wwid::ANY)
+    }
+
+    /// Its WWID, if the configuration has one that no other disk can have.
+    pub fn unique_wwid(&self) -> Option<&str> {
+        self.recorded_wwid().or(wwid::in_name(&self.device))
     }
 }
 
@@ -190,10 +203,17 @@ impl Cluster {
         }
     }
 
+    /// The WWIDs of the disks that were given up and removed.
+    pub fn given_up_wwids(&self) -> &[wwid::Wwid] {
+        self.given_up.as_ref().map_or(&[], |list| &list.0)
+    }
+
     /// The name of a setting in use that format 2 does not have.
     pub fn setting_of_format_3(&self) -> Option<&'static str> {
         let has_optional = self.services.iter().any(|service| service.resources.iter().any(|it| it.optional));
-        has_optional.then_some("optional")
+        let has_wwid = self.data.iter().any(|disk| disk.wwid.is_some());
+        let settings = [(has_optional, "optional"), (has_wwid, "wwid"), (self.given_up.is_some(), "given_up")];
+        settings.into_iter().find_map(|(is_used, name)| is_used.then_some(name))
     }
 
     /// The votes of all nodes.

@@ -27,6 +27,7 @@ use super::hook::{Kind, KindNames, Kinds};
 use super::keys::{Key, Takes};
 use super::program::CommandLine;
 use super::refusal::{CheckError, Report, refuse};
+use super::wwid::GivenUp;
 use super::{Address, Cluster, Demand, Format, Login, Workload, check, program, show};
 use crate::base::limits::{COMMAND_BYTES_MAX, NODES_MAX};
 use crate::base::{ClusterId, NodeId, mac};
@@ -381,6 +382,12 @@ impl Read for Address {
                 )
             }
         }
+    }
+}
+
+impl Read for GivenUp {
+    fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
+        if at.is_written() { Ok(Read::read(at)?.map(GivenUp)) } else { Ok(None) }
     }
 }
 

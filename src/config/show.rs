@@ -12,6 +12,7 @@ use super::hook::Kinds;
 use super::keys::{Key, Setting};
 use super::program::CommandLine;
 use super::service::{CheckCommand, Kind, Packed, Required};
+use super::wwid::GivenUp;
 use super::{Address, Cluster, Demand, Format, Login, Timing, Workload};
 use crate::base::{ClusterId, DiskSet, NodeId, ServiceSet, mac};
 
@@ -271,6 +272,12 @@ impl<const N: usize> Show for Vec<NodeId, N> {
     fn show(&self, key: &'static Key, out: &mut Lines<'_>) -> fmt::Result {
         let Some(cluster) = out.cluster.filter(|_| !self.is_empty()) else { return Ok(()) };
         out.line(key, &List(|| self.iter().filter_map(|id| cluster.node(*id)).map(|node| Text(&node.name))))
+    }
+}
+
+impl Show for GivenUp {
+    fn show(&self, key: &'static Key, out: &mut Lines<'_>) -> fmt::Result {
+        out.line(key, &List(|| self.0.iter().map(|wwid| Text(wwid))))
     }
 }
 

@@ -9,6 +9,7 @@ use super::hook::Kinds;
 use super::keys::{ANY, Key, NEEDED, Setting, Takes, table};
 use super::program::CommandLine;
 use super::service::{CheckCommand, Kind, PREFERRED_MAX, Packed, Resources, Services};
+use super::wwid::{GivenUp, Wwid};
 use super::{Address, Demand, Format, Login, Probe, Workload};
 use crate::base::limits::{
     DATA_DISKS_MAX, HEURISTICS_MAX, HOOKS_MAX, LABEL_BYTES_MAX, MOUNTS_MAX, NAME_BYTES_MAX, NETWORKS_MAX, NODES_MAX,
@@ -49,6 +50,9 @@ table! {
         /// After all nodes were down, start the cluster only when every node is present. Only for clusters without a
         /// quorum disk.
         wait_for_all: bool = false;
+        /// WWIDs of up to 16 data disks that were given up and removed. The nodes delete the block devices of such a
+        /// disk if it returns. quorate adds the entries; delete one when its disk is wiped.
+        given_up: Option<GivenUp> = None => "as in the running cluster";
         /// File systems that a node mounts when its gate opens, one after the other. No vote depends on them.
         mounts as "mount": Vec<Mount, MOUNTS_MAX>;
         /// The program that a node runs behind its gate. No vote depends on it.
@@ -132,6 +136,9 @@ table! {
         /// Id of the disk, higher than the id in the previous `[[data]]` section. Ids must not change while the cluster
         /// runs: if you delete a section by hand, give the following section an explicit `id`.
         id: Option<u16> = None => "one more than that of the table before; 1 for the first", 1..=DATA_DISKS_MAX;
+        /// For a path or `lun:N`: the WWID of the disk, or `any`. A node refuses another disk under that name. quorate
+        /// fills it in; see "Disk names".
+        wwid: Option<Wwid> = None => "as in the running cluster";
     }
 }
 

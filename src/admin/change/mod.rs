@@ -2,6 +2,7 @@
 
 pub(crate) mod apply;
 pub(crate) mod disks;
+pub mod format;
 pub(crate) mod heuristics;
 pub(crate) mod local;
 pub(crate) mod numbering;
@@ -9,3 +10,4 @@ pub mod preview;
 pub(crate) mod running;
 pub(crate) mod take_back;
 pub(crate) mod version;
+pub mod wwids;

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::task::Context;
 
+use super::binding::{Binding, Recorded};
 use super::devices;
 use super::disks::{PrDone, PrJob, PrThread, Wwid, start_target};
 use super::multipath::Multipath;
@@ -14,6 +15,7 @@ use crate::base::{DiskSet, NodeId, Text};
 use crate::cluster::Node;
 use crate::cluster::event::{DiskRole, Op, Reads};
 use crate::config::Cluster;
+use crate::config::wwid::{self, GivenUp};
 use crate::drv::disk::claim::Claim;
 use crate::scsi::paths::PathCount;
 use crate::ui::snapshot::DiskInfo;
@@ -30,6 +32,13 @@ pub struct DataDisks {
     active: DiskSet,
     /// The disk on which this agent has registered. A name may lead to another one later.
     wwids: [Option<Wwid>; DATA_DISKS_MAX],
+    /// Shared with the thread of each disk.
+    recorded: [Option<Recorded>; DATA_DISKS_MAX],
+    /// The version of the configuration that `recorded` and `given_up` are of.
+    version: u32,
+    given_up: GivenUp,
+    /// Cuts off the disks in `given_up`. Its indices are those of that list.
+    refuser: Withdrawer,
     /// The claims on the disks of an earlier agent in this boot. They last until the gate opens.
     inherited: Vec<Arc<Claim>>,
     /// For the disks that are removed, and for those that are cut off. That ends the hang of a removal on a dead disk.
@@ -46,6 +55,10 @@ impl DataDisks {
             present: DiskSet::EMPTY,
             active: DiskSet::EMPTY,
             wwids: [const { None }; _],
+            recorded: [const { None }; _],
+            version: 0,
+            given_up: GivenUp::default(),
+            refuser: Withdrawer::new(true),
             inherited: inherited.into_iter().map(Arc::new).collect(),
             withdrawers: [Withdrawer::new(false), Withdrawer::new(true)],
         })
@@ -59,7 +72,9 @@ impl DataDisks {
             active.set(index, role == DiskRole::Active);
             if self.threads[index].as_ref().is_none_or(|(known, _)| *known != checksum) {
                 let name = cluster.device(index).unwrap_or_default();
-                let started = start(index, name, cluster, node.id(), emulate);
+                let recorded = self.recorded[index].insert(Recorded::default());
+                recorded.set(recorded_wwid(cluster, index));
+                let started = start(index, name, recorded.clone(), cluster, node.id(), emulate);
                 let started = started.inspect_err(|error| log::error!("data disk {name}: no thread: {error}"));
                 let (thread, reader) = started.ok().unzip();
                 self.readers[index] = reader;
@@ -73,7 +88,34 @@ impl DataDisks {
             (self.threads[index], self.infos[index].paths) = (None, PathCount::default());
             self.readers[index] = None;
         }
+        if std::mem::replace(&mut self.version, cluster.version) != cluster.version {
+            self.follow_wwids(cluster);
+        }
         std::mem::replace(&mut self.active, active) != active
+    }
+
+    fn follow_wwids(&mut self, cluster: &Cluster) {
+        for (index, disk) in cluster.disks().filter(|(index, disk)| self.infos[*index].device == disk.device) {
+            self.recorded[index].iter().for_each(|recorded| recorded.set(disk.recorded_wwid()));
+        }
+        for wwid in cluster.given_up_wwids().iter().filter(|wwid| !self.given_up.0.contains(wwid)) {
+            log::info!("disk {wwid} was given up; its block devices are deleted whenever they appear");
+        }
+        self.given_up = cluster.given_up.clone().unwrap_or_default();
+    }
+
+    /// The WWID of the disk with this index, if this agent has registered on it.
+    pub fn wwid(&self, index: usize) -> Option<&str> {
+        self.wwids[index].as_deref().filter(|_| self.present.contains(index))?.strip_prefix("wwid:")
+    }
+
+    /// The indices in `given_up` of the disks that have to be cut off. A disk that the core still has is left to it.
+    fn refused(&self) -> DiskSet {
+        let is_in_core = |wwid: &str| {
+            let is_it = |index| self.wwid(index).or(wwid::in_name(&self.infos[index].device)) == Some(wwid);
+            self.present.iter().any(is_it)
+        };
+        (0..self.given_up.0.len()).filter(|at| !is_in_core(&self.given_up.0[*at])).collect()
     }
 
     /// Lets the system use the disks that are not withdrawn.
@@ -133,7 +175,7 @@ impl DataDisks {
     /// Has a thread a result? If not, they wake the task when they have.
     pub fn poll(&self, cx: &mut Context<'_>) -> bool {
         let threads = self.present.iter().filter_map(|index| self.thread(index));
-        let withdrawn = self.withdrawers.iter().any(|withdrawer| withdrawer.poll(cx));
+        let withdrawn = self.withdrawers.iter().chain([&self.refuser]).any(|withdrawer| withdrawer.poll(cx));
         let was_read = self.readers.iter().flatten().any(|reader| reader.poll(cx));
         threads.fold(withdrawn || was_read, |ready, thread| thread.poll_done(cx).is_ready() || ready)
     }
@@ -159,6 +201,9 @@ impl DataDisks {
         if is_emulated {
             return Some(wanted.disks).filter(|disks| *disks != node.withdrawn());
         }
+        let given_up = |index| Disk { index, name: format!("wwid:{}", self.given_up.0[index]), wwid: None };
+        let request = Request { config, disks: self.refused() };
+        self.refuser.turn(now_ms, request, given_up, &self.inherited);
         let shares = [wanted.disks.without(wanted.cut_off), wanted.cut_off];
         let (mut withdrawn, mut is_news) = (DiskSet::EMPTY, false);
         for (withdrawer, disks) in self.withdrawers.iter_mut().zip(shares) {
@@ -182,15 +227,21 @@ impl DataDisks {
     }
 }
 
+fn recorded_wwid(cluster: &Cluster, index: usize) -> Option<&str> {
+    cluster.disks().find(|(own, _)| *own == index)?.1.recorded_wwid()
+}
+
 fn start(
     index: usize,
     name: &str,
+    recorded: Recorded,
     cluster: &Cluster,
     node: NodeId,
     emulate: Option<&str>,
 ) -> io::Result<(PrThread, Reader)> {
     let multipath = emulate.is_none().then(|| Multipath::new(name, cluster.timing.io_timeout_ms));
-    let thread = start_target(index, devices::target_opener(name, node, emulate), multipath)?;
+    let binding = Binding::new(name, recorded, emulate.map(|dir| devices::emulated_path(dir, name)));
+    let thread = start_target(index, devices::target_opener(name, node, emulate), multipath, binding)?;
     Ok((thread, Reader::start(name, emulate.is_some())?))
 }
 
@@ -205,6 +256,18 @@ impl DataDisks {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_given_up_disk_is_cut_off_once_the_core_has_let_go_of_it() {
+        let mut disks = DataDisks::new(Vec::new());
+        disks.given_up.0.extend(["naa.60", "naa.61", "naa.62"].map(|wwid| wwid.try_into().unwrap()));
+        disks.infos[0].device = "wwid:naa.60-part1".try_into().unwrap();
+        disks.wwids[1] = "wwid:naa.61".try_into().ok();
+        disks.present = [0, 1].into_iter().collect();
+        assert_eq!(disks.refused(), DiskSet::of(2));
+        disks.present = DiskSet::EMPTY;
+        assert_eq!(disks.refused(), (0..3).collect());
+    }
 
     #[test]
     fn a_stalled_disk_blocks_other_nodes_only_below_a_cluster_file_system() {

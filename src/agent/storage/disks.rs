@@ -5,6 +5,7 @@
 
 use std::io;
 
+use super::binding::Binding;
 use super::multipath::Multipath;
 use super::outage;
 use crate::agent::worker::Worker;
@@ -96,6 +97,14 @@ pub struct PrDone {
     pub registered_on: Option<Wwid>,
 }
 
+impl PrDone {
+    /// The result of a disk that has no paths to report.
+    fn of(op: Op, outcome: PrOutcome) -> PrDone {
+        let paths = PathCount::default();
+        PrDone { op, outcome, paths, has_given_up_writes: false, outage: None, registered_on: None }
+    }
+}
+
 /// A `wwid:` name. One that is too long for this is not unique either.
 pub type Wwid = heapless::String<48>;
 
@@ -115,19 +124,28 @@ pub fn start_target(
     index: usize,
     mut opener: Opener<dyn Target>,
     mut multipath: Option<Multipath>,
+    mut binding: Binding,
 ) -> io::Result<PrThread> {
     let mut device = None;
     let mut name = heapless::String::<16>::new();
     let _ = core::fmt::write(&mut name, format_args!("disk{index}"));
     Worker::start(&name, move |job: PrJob| {
         let PrJob { op, not_after_ms, command } = job;
-        let directly = || run_target(job, &mut device, &mut opener, clock::boottime_ms);
-        let Some(multipath) = &mut multipath else { return directly() };
-        let outcome = multipath.command(command, not_after_ms, || directly().outcome);
+        if !binding.admits(multipath.as_mut()) {
+            let outage = multipath.as_ref().and_then(|multipath| outage::of(multipath.name()));
+            return PrDone { outage, ..PrDone::of(op, Err(NOT_THERE)) };
+        }
+        let directly = || run_target(job, &mut device, &mut opener, clock::boottime_ms).outcome;
+        let outcome = match &mut multipath {
+            Some(multipath) => multipath.command(command, not_after_ms, directly),
+            None => directly(),
+        };
+        let has_registered = matches!(command, PrCommand::Register { .. }) && outcome.is_ok();
+        let found = has_registered.then(|| binding.found(multipath.as_ref())).flatten();
+        let registered_on = found.and_then(|wwid| wwid.as_str().try_into().ok());
+        let Some(multipath) = &mut multipath else { return PrDone { registered_on, ..PrDone::of(op, outcome) } };
         // An open map cannot be removed.
         device.take_if(|_| multipath.has_map());
-        let has_registered = matches!(command, PrCommand::Register { .. }) && outcome.is_ok();
-        let registered_on = multipath.wwid().filter(|_| has_registered).and_then(|wwid| wwid.try_into().ok());
         let is_away = matches!(outcome, Err(PrError::Transport | PrError::NotReady { .. }));
         let outage = if is_away { outage::of(multipath.name()) } else { None };
         let has_given_up_writes = multipath.has_given_up_writes();
@@ -177,14 +195,7 @@ fn run_target(
     if matches!(outcome, Err(PrError::Transport | PrError::NoUnit)) {
         *device = None;
     }
-    PrDone {
-        op: job.op,
-        outcome,
-        paths: PathCount::default(),
-        has_given_up_writes: false,
-        outage: None,
-        registered_on: None,
-    }
+    PrDone::of(job.op, outcome)
 }
 
 fn open<'a, D: ?Sized>(device: &'a mut Option<Box<D>>, opener: &mut Opener<D>) -> io::Result<&'a mut D> {

@@ -1,5 +1,6 @@
 //! The threads that send commands to the quorum disk and the data disks.
 
+pub(crate) mod binding;
 pub(crate) mod data_disks;
 pub(crate) mod devices;
 pub(crate) mod disks;

@@ -135,6 +135,13 @@ impl Multipath {
         self.identity.wwid()
     }
 
+    /// Looks for the disk, unless `wwid` knows it.
+    pub fn identify(&mut self) {
+        if self.wwid().is_none() {
+            self.poll();
+        }
+    }
+
     /// The name of the disk in the configuration.
     pub fn name(&self) -> &str {
         &self.name

@@ -6,13 +6,19 @@
 use heapless::{String, Vec};
 use serde::{Deserialize, Serialize};
 
-use crate::base::limits::{NAME_BYTES_MAX, RESOURCES_MAX, SERVICES_MAX};
+use crate::base::limits::{DATA_DISKS_MAX, NAME_BYTES_MAX, PATH_BYTES_MAX, RESOURCES_MAX, SERVICES_MAX};
 use crate::base::{DiskSet, NodeId, ServiceSet};
 use crate::config::service::{CheckCommand, Kind, PREFERRED_MAX, Packed, Resources, Services};
 use crate::config::{self, Cluster, Format};
 
 const RESOURCES_BYTES_MAX: usize = 8 * 1024;
 const SERVICES_BYTES_MAX: usize = 28 * 1024;
+
+#[derive(Serialize, Deserialize)]
+struct DataDisk {
+    device: String<PATH_BYTES_MAX>,
+    id: Option<u16>,
+}
 
 #[derive(Serialize, Deserialize)]
 struct Service {
@@ -106,7 +112,11 @@ impl Resource {
 pub(super) fn encode(cluster: &Cluster, buffer: &mut [u8]) -> Option<usize> {
     let mut out = Writer { buffer, length: 0 };
     out.put(&(&cluster.name, cluster.id, cluster.version, cluster.key, cluster.previous_key, cluster.port))?;
-    out.put(&(&cluster.nodes, &cluster.qdisk, &cluster.data, cluster.timing, cluster.fencing, cluster.wait_for_all))?;
+    out.put(&(&cluster.nodes, &cluster.qdisk, cluster.data.len()))?;
+    for disk in &cluster.data {
+        out.put(&DataDisk { device: disk.device.clone(), id: disk.id })?;
+    }
+    out.put(&(cluster.timing, cluster.fencing, cluster.wait_for_all))?;
     out.put(&(&cluster.mounts, &cluster.workload, &cluster.hooks, &cluster.console))?;
     out.put(&services_bytes(&cluster.services)?)?;
     for service in cluster.services.iter() {
@@ -135,10 +145,11 @@ pub(super) fn decode(payload: &[u8]) -> Option<Cluster> {
         port: rest.take()?,
         nodes: rest.take()?,
         qdisk: rest.take()?,
-        data: rest.take()?,
+        data: data_disks(&mut rest)?,
         timing: rest.take()?,
         fencing: rest.take()?,
         wait_for_all: rest.take()?,
+        given_up: None,
         mounts: rest.take()?,
         workload: rest.take()?,
         hooks: rest.take()?,
@@ -147,6 +158,15 @@ pub(super) fn decode(payload: &[u8]) -> Option<Cluster> {
         locks: rest.take()?,
     };
     rest.0.is_empty().then_some(cluster)
+}
+
+fn data_disks(rest: &mut Reader<'_>) -> Option<Vec<config::DataDisk, DATA_DISKS_MAX>> {
+    let mut disks = Vec::new();
+    for _ in 0..rest.take::<usize>()? {
+        let DataDisk { device, id } = rest.take()?;
+        disks.push(config::DataDisk { device, id, wwid: None }).ok()?;
+    }
+    Some(disks)
 }
 
 fn services(bytes: &[u8]) -> Option<Services> {

@@ -70,7 +70,7 @@ fn chosen(input: &mut Input<'_>) -> Cluster {
         chosen.fencing.persist = Demand::Preferred;
     }
     for name in ["/dev/sdc", "/dev/sdd", "/dev/sde"].into_iter().take(usize::from(odd >> 3 & 3)) {
-        let disk = quorate::config::DataDisk { id: None, device: name.try_into().expect("short") };
+        let disk = quorate::config::DataDisk { id: None, wwid: None, device: name.try_into().expect("short") };
         chosen.data.push(disk).expect("four fit");
     }
     if is(5) {

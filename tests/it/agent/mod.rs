@@ -17,3 +17,4 @@ mod secrets;
 mod signed;
 mod standard_error;
 mod uplink;
+mod wwids;

@@ -440,7 +440,10 @@ fn the_largest_cluster_fits_into_80_columns() {
     while heuristics.push(heuristic.clone()).is_ok() {}
     for index in 0..DATA_DISKS_MAX as u8 {
         status.disks.push(DataStatus { index, ..disk.clone() }).unwrap();
-        cluster.data.push(quorate::config::DataDisk { id: None, device: device.as_str().try_into().unwrap() }).unwrap();
+        cluster
+            .data
+            .push(quorate::config::DataDisk { id: None, wwid: None, device: device.as_str().try_into().unwrap() })
+            .unwrap();
     }
     with(&status, &cluster, |snapshot| {
         for topic in Topic::ALL {

@@ -62,7 +62,7 @@ fn data_disks_keep_their_ids_and_one_of_them_stays() {
     let with = |disks: &str| {
         let disk = |word: &str| {
             let (device, id) = word.split_once('=').map_or((word, None), |(device, id)| (device, id.parse().ok()));
-            DataDisk { id, device: device.try_into().unwrap() }
+            DataDisk { id, wwid: None, device: device.try_into().unwrap() }
         };
         Cluster { data: disks.split(' ').map(disk).collect(), ..cluster(3) }
     };

@@ -4,6 +4,7 @@ use quorate::base::NodeId;
 use quorate::base::limits::BLOB_BYTES_MAX;
 use quorate::cluster::Settings;
 use quorate::config::schema::text;
+use quorate::config::wwid::GivenUp;
 use quorate::config::{Cluster, Format, blob, change, show};
 
 const PINNED: &str = include_str!("../../data/samples/pinned.toml");
@@ -75,6 +76,39 @@ fn only_the_last_daemons_of_a_service_can_be_optional() {
         let refusal = with_resources(resources).unwrap_err();
         assert!(refusal.contains(".optional: ") && refusal.contains(why), "{refusal}");
     }
+}
+
+#[test]
+fn remembered_wwids_need_format_3_and_are_in_no_stamp() {
+    let mut cluster = pinned();
+    let stamp = Settings::from_cluster(&cluster).stamp();
+    cluster.given_up = Some(GivenUp::default());
+    assert!(encoded(&cluster).unwrap_err().contains("format 2 has no setting `given_up`"));
+    cluster.data[0].wwid = "naa.60".try_into().ok();
+    assert!(encoded(&cluster).unwrap_err().contains("format 2 has no setting `wwid`"));
+    cluster.format = Format::Three;
+    assert_eq!(Settings::from_cluster(&cluster).stamp(), stamp);
+    assert!(shown(&cluster).contains("\ngiven_up = []\n") && shown(&cluster).contains("\nwwid = \"naa.60\"\n"));
+}
+
+#[test]
+fn a_disk_that_was_given_up_is_not_taken_again_and_no_other_is_listed() {
+    let with = |given_up: &str, disks: &[&str]| {
+        let disks: String = disks.iter().map(|disk| format!("[[data]]\n{disk}\n")).collect();
+        let (key, node) = ("ab".repeat(32), "[[node]]\nid = 1\nname = 'n'\naddresses = ['10.0.0.1']\n");
+        let file = format!("[cluster]\nname = 'c'\nkey = '{key}'\ngiven_up = [{given_up}]\n{node}{disks}");
+        text::cluster(&file).map_err(|error| error.what)
+    };
+    let (kept, named, bound) =
+        ("device = 'lun:0'", "device = 'wwid:naa.61-part1'", "device = 'lun:1'\nwwid = 'naa.61'");
+    for disk in [named, bound] {
+        assert!(with("'naa.61'", &[kept, disk]).unwrap_err().contains("naa.61 was given up"));
+        assert_eq!(change::step(&with("", &[kept, disk]).unwrap(), &with("'naa.61'", &[kept]).unwrap()), Ok(()));
+    }
+    let refusal = change::step(&with("", &[kept]).unwrap(), &with("'naa.61'", &[kept]).unwrap()).unwrap_err();
+    assert_eq!(refusal.path, "cluster.given_up");
+    assert!(with("", &[named, bound]).unwrap_err().contains("data[1] is the same disk"));
+    assert!(with("'t10.ATA'", &[kept]).unwrap_err().contains("not an NAA or EUI"));
 }
 
 #[test]

@@ -131,7 +131,7 @@ impl Config {
     /// Adds a data disk.
     pub fn with_second_disk(mut self, device: &str) -> Self {
         let device = device.try_into().expect("a device's name is short");
-        self.cluster.data.push(DataDisk { device, id: None }).expect("there is room for a second disk");
+        self.cluster.data.push(DataDisk { device, id: None, wwid: None }).expect("there is room for a second disk");
         self
     }
 

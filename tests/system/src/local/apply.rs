@@ -190,7 +190,7 @@ impl Stage {
         let incarnations = self.incarnations(6)?;
         let mut next = Config { key: NEXT_KEY, ..config(6, 5, 2_000)? };
         let Ok(device) = NEXT_DATA.try_into() else { bail!("the name of the disk is too long") };
-        ensure!(next.data.push(DataDisk { id: Some(2), device }).is_ok(), "no room for a second disk");
+        ensure!(next.data.push(DataDisk { id: Some(2), device, wwid: None }).is_ok(), "no room for a second disk");
         self.quorate(1, &["config", "apply", "--yes", &self.write("two-disks", &next)?.to_string_lossy()])?;
         ensure!(self.disks(1)? == ["data.img active", "next.img active"], "the command has ended too early");
         next.version += 1;
