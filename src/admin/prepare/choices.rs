@@ -350,7 +350,7 @@ pub(crate) fn write(
          # node and run `quorate setup` there. `man quorate.toml` explains every setting.\n\n\
          # `quorate setup` remembers its choices in these comments.\n\
          # setup: highest id = 0\n\n\
-         [cluster]\nname = \"{name}\"\n\
+         [cluster]\nname = \"{name}\"\nformat = 3\n\
          # `quorate setup` raises the version when the file has changed.\nversion = 1\n\
          # The cluster secret. Keep it private: it allows fencing any node.\nkey = \"{key}\"\n{port}\n\
          # A node that fails is fenced from this disk.\n[[data]]\ndevice = \"{data}\"\n"

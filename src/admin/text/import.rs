@@ -329,6 +329,7 @@ impl<'a> Import<'a> {
                 "the hash is unknown; set cluster.id to the id that cman_tool status shows",
             );
         }
+        self.line("format = 3");
         let version = self.number(top, "config_version");
         self.number_key("version", version);
         self.secret("cluster", "key", self.given.keys.map(|[key, _]| key));
