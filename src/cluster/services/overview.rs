@@ -443,6 +443,11 @@ impl Overview<'_> {
             Verb::Drain | Verb::Undrain => return request.node.map(|_| request).ok_or(ServiceRefused::Unknown),
             _ => self.index(request.service).ok_or(ServiceRefused::Unknown)?,
         };
+        // Rule V4: the data may be damaged, so only a start may end the stop.
+        if self.directive(service).flags.contains(Flags::CONFLICT) && matches!(request.verb, Verb::Move | Verb::Restart)
+        {
+            return Err(ServiceRefused::Conflict);
+        }
         if self.directive(service).flags.contains(Flags::FROZEN) && !matches!(request.verb, Verb::Freeze | Verb::Thaw) {
             return Err(ServiceRefused::Frozen);
         }

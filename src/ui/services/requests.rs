@@ -31,10 +31,6 @@ pub fn resolve(command: &ServiceCommand, snapshot: &Snapshot<'_>) -> Option<Serv
 
 /// The request as the core would carry it out, or the reason why it is refused.
 pub fn check(command: &ServiceCommand, snapshot: &Snapshot<'_>) -> Result<ServiceRequest, ServiceRefused> {
-    let row = command.service.and_then(|name| Row::named(snapshot, name.as_str()));
-    if matches!(command.verb, Verb::Move | Verb::Restart) && row.is_some_and(|row| row.has(Flags::CONFLICT)) {
-        return Err(ServiceRefused::Conflict);
-    }
     (snapshot.agent.services.may_request)(resolve(command, snapshot).ok_or(ServiceRefused::Unknown)?)
 }
 
