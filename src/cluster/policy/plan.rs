@@ -156,15 +156,15 @@ pub fn wanted_config(cx: &Cx, state: &State) -> Option<ConfigStamp> {
     configs::missing(cx, state).or_else(in_promises).or_else(founders)
 }
 
-/// Peers that have a configuration for this node: the wanted one, or if none is wanted, any later one that they have
-/// staged.
+/// Peers that have a configuration for this node: the wanted one, or if none is wanted, one that they have staged,
+/// and that outranks its own.
 pub fn offered_configs(cx: &Cx, state: &State) -> impl Iterator<Item = (NodeId, ConfigStamp)> {
-    let wanted = wanted_config(cx, state);
+    let (wanted, staged) = (wanted_config(cx, state), state.configs.staged_stamp());
     seen(cx, state).filter_map(move |node| {
         let last = state.peers.of(node).heartbeat.as_ref()?;
         let offered = match wanted {
             Some(wanted) => wanted == last.config || wanted == last.staged,
-            None => last.staged.version > state.configs.latest_version(cx),
+            None => last.staged.version > cx.config.version && configs::outranks(last.staged, staged),
         };
         offered.then_some((node, wanted.unwrap_or(last.staged)))
     })

@@ -76,14 +76,19 @@ pub fn foreign(cx: &Cx, state: &State, node: NodeId) -> Option<ConfigStamp> {
     (heartbeat.config != cx.config && !is_ahead && !is_behind).then_some(heartbeat.config)
 }
 
+/// Does `one` take the place of `other` where that is staged? Of two changes with one version the lower digest wins.
+pub fn outranks(one: ConfigStamp, other: ConfigStamp) -> bool {
+    one.version > other.version || (one.version == other.version && one.digest < other.digest)
+}
+
 /// May this configuration be staged now? A staged one is not replaced while a view that changes to it may be committed.
-/// `wanted`: the node has asked for it, so it may replace a later one.
+/// `wanted`: the node has asked for it, so it may replace one that outranks it.
 pub fn may_stage(cx: &Cx, state: &State, next: &Settings, wanted: bool) -> bool {
     let (configs, config) = (&state.configs, next.stamp());
     let is_undecided = state.acceptor.phase() == Phase::Accepted;
     let pending =
         is_undecided && state.acceptor.accepted().is_some_and(|held| configs.changes_to_staged(cx, &held.view));
-    let later = config.version > configs.staged_stamp().version || (wanted && !configs.is_staged(config));
+    let later = outranks(config, configs.staged_stamp()) || (wanted && !configs.is_staged(config));
     !pending && later && cx.settings.may_become(next, cx.me())
 }
 

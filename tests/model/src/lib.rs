@@ -20,6 +20,7 @@ mod register;
 pub mod regressions;
 pub mod report;
 mod reregister;
+pub mod rivals;
 pub mod rules;
 mod same_lun;
 pub mod scenarios;

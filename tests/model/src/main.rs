@@ -10,7 +10,7 @@ use std::time::Instant;
 use quorate_model::orderings::{self, Model, Scenario};
 use quorate_model::proposals::Proposals;
 use quorate_model::verdict::Verdict;
-use quorate_model::{data_disk, growth, lockspaces, regressions, report, scenarios, search, services};
+use quorate_model::{data_disk, growth, lockspaces, regressions, report, rivals, scenarios, search, services};
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -23,6 +23,7 @@ fn main() -> ExitCode {
         verdicts.extend(explore(&wanted, has("--large")));
         verdicts.extend(explore_orderings("one data disk", data_disk::scenarios(), &wanted));
         verdicts.extend(explore_orderings("a disk that comes and goes", growth::scenarios(), &wanted));
+        verdicts.extend(explore_orderings("rival changes", rivals::scenarios(), &wanted));
         verdicts.extend(explore_orderings("lockspaces", lockspaces::scenarios(), &wanted));
         verdicts.extend(explore_orderings("services", services::scenarios(), &wanted));
     }

@@ -4,4 +4,5 @@ mod caps;
 mod data_disk;
 mod growth;
 mod regressions;
+mod rivals;
 mod target;
