@@ -13,15 +13,23 @@ use crate::ui::disk_changes::role_name;
 
 /// The usual limit for the start or the stop of a service.
 pub const DONE_WITHIN_S: u64 = 300;
-/// Interval between polls of the progress.
-const POLL: Duration = Duration::from_millis(200);
+/// The shortest and the longest interval between polls of the progress.
+const POLL_MIN: Duration = Duration::from_millis(5);
+const POLL_MAX: Duration = Duration::from_millis(200);
 /// Interval between progress lines.
 const REPORT: Duration = Duration::from_secs(5);
+
+/// The pause before the next poll. It delays the end of a wait by a tenth at most, and a long wait costs the agent
+/// little.
+pub fn poll_interval(begun: Instant) -> Duration {
+    (begun.elapsed() / 10).clamp(POLL_MIN, POLL_MAX)
+}
 
 /// A bounded wait that reports every few seconds what it waits for.
 #[derive(Clone)]
 pub struct Wait<'a> {
     tool: &'a str,
+    begun: Instant,
     until: Option<Instant>,
     reported: Instant,
 }
@@ -29,7 +37,7 @@ pub struct Wait<'a> {
 impl Wait<'_> {
     pub fn new(tool: &str, timeout_s: u64) -> Wait<'_> {
         let now = Instant::now();
-        Wait { tool, until: now.checked_add(Duration::from_secs(timeout_s)), reported: now }
+        Wait { tool, begun: now, until: now.checked_add(Duration::from_secs(timeout_s)), reported: now }
     }
 
     /// Repeats a query until it is `Done`. Fails with exit code 1 if it has `Failed`, and with 7 at the timeout.
@@ -57,7 +65,7 @@ impl Wait<'_> {
             self.reported = Instant::now();
             remark(format_args!("{}: {reason}", self.tool));
         }
-        std::thread::sleep(POLL);
+        std::thread::sleep(poll_interval(self.begun));
         Ok(())
     }
 }
