@@ -1,11 +1,13 @@
 //! Asks an agent, and decodes its answers.
 
 use std::fmt::Display;
+use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 
+use super::attachment;
 use super::exit::{Exit, Failure};
 use super::reply::{Reply, State};
 use super::report::Report;
@@ -38,12 +40,19 @@ impl<'a> Client<'a> {
 
     /// Sends a line that could be typed on a console. Returns the exit code of that command, and its output.
     pub fn command(self, line: impl Display) -> Result<(Exit, String), Failure> {
-        exchange(self.socket, &line.to_string(), self.deadline)
+        exchange(self.socket, &line.to_string(), None, self.deadline)
     }
 
     /// Sends one of the queries that only programs send.
     pub fn query<T: DeserializeOwned>(self, query: impl Display) -> Result<Reply<T>, Failure> {
-        self.decode(query)
+        decode(self.command(query)?)
+    }
+
+    /// Like `query`, for one that comes with these bytes.
+    pub fn query_with<T: DeserializeOwned>(self, query: impl Display, bytes: &[u8]) -> Result<Reply<T>, Failure> {
+        let file = attachment::seal(bytes)
+            .map_err(|error| (Exit::Device, format!("cannot make a file in memory: {error}")))?;
+        decode(exchange(self.socket, &query.to_string(), Some(file.as_fd()), self.deadline)?)
     }
 
     /// Like `query`, for one that is repeated. An agent that is starved of CPU counts as `Waiting`.
@@ -56,19 +65,18 @@ impl<'a> Client<'a> {
 
     /// The object that `quorate COMMAND --json` prints.
     pub fn report<T: Report>(self) -> Result<T, Failure> {
-        self.decode(format_args!("{} json", T::COMMAND))
+        decode(self.command(format_args!("{} json", T::COMMAND))?)
     }
+}
 
-    fn decode<T: DeserializeOwned>(self, line: impl Display) -> Result<T, Failure> {
-        match self.command(line)? {
-            // `status` has an object also without quorum.
-            (Exit::Ok | Exit::No, json) => serde_json::from_str(&json).map_err(|error| {
-                let hint =
-                    "if its version differs from that of this command, run `systemctl restart quorate`, or reboot";
-                // Not 1, which is a definite answer of many commands.
-                (Exit::Usage, format!("cannot decode the agent's answer ({error}); {hint}"))
-            }),
-            (exit, why) => Err((exit, why.trim_end().into())),
-        }
+fn decode<T: DeserializeOwned>(answer: (Exit, String)) -> Result<T, Failure> {
+    match answer {
+        // `status` has an object also without quorum.
+        (Exit::Ok | Exit::No, json) => serde_json::from_str(&json).map_err(|error| {
+            let hint = "if its version differs from that of this command, run `systemctl restart quorate`, or reboot";
+            // Not 1, which is a definite answer of many commands.
+            (Exit::Usage, format!("cannot decode the agent's answer ({error}); {hint}"))
+        }),
+        (exit, why) => Err((exit, why.trim_end().into())),
     }
 }

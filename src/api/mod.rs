@@ -6,6 +6,7 @@
 //! Therefore members are never renamed, one that is added has a `#[serde(default)]`, and unknown ones are ignored.
 
 pub mod absence;
+pub mod attachment;
 mod client;
 mod exit;
 pub mod reply;

@@ -81,6 +81,14 @@ pub struct Activation {
     pub lacking_ms_ago: Option<u64>,
 }
 
+/// The fate of a change. It is `Waiting` until its probation is over, and has `Failed` if it was overtaken or taken
+/// back. The reply's text then says why.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+pub struct Fate {
+    /// The revision that has restored the old services.
+    pub taken_back_by: Option<String>,
+}
+
 /// The secrets of the active configuration, by their ids (`base::Key::id`). The reply's text has the rest, as TOML.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 pub struct KeyIds {

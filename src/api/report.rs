@@ -226,6 +226,8 @@ pub struct Service {
     pub name: String,
     pub state: ServiceState,
     pub owner: Option<String>,
+    /// The version of quorate on that node. An agent of 0.2.0 does not tell.
+    pub owner_version: Option<String>,
     /// The node that would take it over.
     pub next: Option<String>,
     pub enabled: bool,
@@ -262,6 +264,17 @@ pub struct ConfigStatus {
     pub staged: Option<Stamp>,
     pub refused: Option<Stamp>,
     pub restart_due: bool,
+    /// The agent takes the active configuration back if a service fails. An agent of 0.2.0 never does.
+    #[serde(default)]
+    pub on_probation: bool,
+    /// The change whose services the active configuration has restored.
+    pub taken_back: Option<TakenBack>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub struct TakenBack {
+    pub version: u32,
+    pub why: String,
 }
 
 impl ConfigStatus {

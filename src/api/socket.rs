@@ -4,7 +4,7 @@
 //!
 //! | sender | sends |
 //! |---|---|
-//! | client | one line, like `status json\n` |
+//! | client | one line, like `status json\n`, and perhaps an `attachment` |
 //! | agent | `quorate 2 <exit code>\n`, the answer, a NUL byte, end of stream |
 //!
 //! The answer to a console's command is its output; any other is a `Reply`. Without the NUL it is incomplete.
@@ -13,24 +13,24 @@
 
 use core::fmt::{self, Write};
 use std::fs;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use rustix::io::Errno;
-use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketAddrUnix, SocketFlags, SocketType, sockopt};
+use rustix::net::{AddressFamily, RecvFlags, SocketAddrUnix, SocketFlags, SocketType, sockopt};
 
-use super::absence;
 use super::exit::{Exit, Failure};
+use super::{absence, attachment};
 use crate::drv::sys::peer_uid;
 
 /// Default name of the socket, and the first word of every answer.
 pub const NAME: &str = "quorate";
 /// Directory of the sockets that are given by name.
 pub const DIRECTORY: &str = "/run/quorate";
-/// Maximum request length in bytes, including the newline. The longest request is a configuration chunk.
-pub const REQUEST_BYTES_MAX: usize = 256;
+/// Maximum request length in bytes, including the newline. The longest request names the nodes that are off.
+pub const REQUEST_BYTES_MAX: usize = 320;
 /// Bytes of the longest answer: 64 nodes with long names, 1024 keys, a full event log. A unix socket accepts more
 /// than that at once (net.core.wmem_default, 208 KiB), so one write is enough.
 pub const ANSWER_BYTES_MAX: usize = 160 * 1024;
@@ -78,7 +78,12 @@ pub fn names() -> Vec<String> {
 }
 
 /// Sends one line, and returns the exit code and the body of the answer.
-pub(super) fn exchange(socket: Option<&str>, request: &str, deadline: Duration) -> Result<(Exit, String), Failure> {
+pub(super) fn exchange(
+    socket: Option<&str>,
+    request: &str,
+    file: Option<BorrowedFd<'_>>,
+    deadline: Duration,
+) -> Result<(Exit, String), Failure> {
     if request.len() >= REQUEST_BYTES_MAX {
         let most = REQUEST_BYTES_MAX - 1;
         return Err((Exit::Usage, format!("the request is too long: an agent takes at most {most} bytes")));
@@ -104,7 +109,7 @@ pub(super) fn exchange(socket: Option<&str>, request: &str, deadline: Duration) 
     let mut attempts = 1..SEND_ATTEMPTS;
     let stream = loop {
         let stream = connect(&path)?;
-        match rustix::net::send(&stream, format!("{request}\n").as_bytes(), SendFlags::NOSIGNAL) {
+        match attachment::send(&stream, format!("{request}\n").as_bytes(), file) {
             Err(Errno::PIPE) if attempts.next().is_some() => {}
             sent => break sent.map(|_| stream).map_err(failed)?,
         }

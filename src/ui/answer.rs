@@ -108,11 +108,11 @@ pub fn answer(line: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::
         SocketQuery::ConfigRunning => running_config(snapshot, out),
         // The agent's loop carries these out, and replies itself.
         SocketQuery::ConfigEquals(_)
-        | SocketQuery::ConfigPut(..)
+        | SocketQuery::ConfigFate(_)
         | SocketQuery::ConfigExamine
         | SocketQuery::ConfigLoss
         | SocketQuery::TestFacts
-        | SocketQuery::ConfigApply(_) => plain(out, |_| Ok(Failed)),
+        | SocketQuery::ConfigPropose(_) => plain(out, |_| Ok(Failed)),
         SocketQuery::Installed(_) | SocketQuery::SystemUp | SocketQuery::SystemDown => plain(out, |_| Ok(Failed)),
     }
 }

@@ -32,6 +32,7 @@ impl Level {
             (_, AgentEvent::Fenced(gone)) if gone.reason != DepartureReason::Left => Level::Warning,
             (_, AgentEvent::Heuristics(Note::Down { .. } | Note::Hung { .. })) => Level::Warning,
             (_, AgentEvent::MountRefused(..) | AgentEvent::Plock(_) | AgentEvent::Stayed(_)) => Level::Warning,
+            (_, AgentEvent::TakingBack(..)) => Level::Warning,
             (
                 _,
                 AgentEvent::Core(
@@ -82,6 +83,7 @@ pub fn kind_of(what: &AgentEvent) -> Option<(Kind, Option<NodeId>)> {
         | AgentEvent::Requested(_)
         | AgentEvent::Stayed(_)
         | AgentEvent::Applied(_)
+        | AgentEvent::TakingBack(..)
         | AgentEvent::Plock(_) => {
             return None;
         }

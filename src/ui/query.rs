@@ -6,5 +6,5 @@ mod socket;
 mod typed;
 
 pub use rhcs::{Field, NodeOptions, RhcsQuery, TypedName};
-pub use socket::{Goal, SocketQuery};
+pub use socket::{Goal, SocketQuery, Terms};
 pub use typed::{CLUSTAT, CLUSVCADM, CMAN_TOOL, Query, clustat_interval};

@@ -241,7 +241,14 @@ pub struct ConfigInfo {
     pub copy: DiskCopy,
     /// An operator's next configuration, which the core gets once it is on the quorum disk.
     pub held: Option<ConfigStamp>,
+    /// This node takes it back unless the services that it has changed run.
+    pub is_on_probation: bool,
+    /// It has restored the services that this version had changed.
+    pub taken_back: Option<(u32, TakeBackCause)>,
 }
+
+/// Why a change was taken back. It is written at once, because the resources that it names are gone afterwards.
+pub type TakeBackCause = Text<132>;
 
 /// An agent's knowledge of the copy of the active configuration on the quorum disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -488,6 +495,8 @@ pub enum AgentEvent {
     Stayed(leaving::Stay),
     /// An operator's configuration was accepted.
     Applied(ConfigStamp),
+    /// This node takes back the configuration with this version.
+    TakingBack(u32, TakeBackCause),
     /// Frames of the given node are refused.
     Mismatch(NodeId, Mismatch),
     /// This cluster uses the key of the example files, which is public.

@@ -1,31 +1,25 @@
-//! Sends a configuration to the local agent, and waits until the cluster has switched to it.
+//! Offers a configuration to the local agent: for an examination, for a review, or as a change.
+
+mod follow;
+mod upload;
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
+use self::follow::{Effects, Follower};
 use super::preview::{affected, missing_resources, preview};
-use super::{disks, heuristics, running, take_back};
+use super::{disks, heuristics, running};
 use crate::admin::text::difference::Changes;
-use crate::admin::text::file;
+use crate::admin::text::mount_options;
 use crate::admin::text::services::approvals;
 use crate::admin::voice::{remark, say};
-use crate::admin::wait::{DONE_WITHIN_S, Wait, await_disks};
-use crate::api::reply::Activation;
-use crate::api::report::{ConfigStatus, Outdated, Services, Status};
+use crate::api::report::{ConfigStatus, ServiceState, Services, Status};
 use crate::api::{Client, Exit, Failure, Reply, State};
 use crate::base::ConfigStamp;
 use crate::cluster::Settings;
 use crate::config::change::{self, allowed};
 use crate::config::{Cluster, Revision};
 use crate::resource::guard::client;
-use crate::ui::query::SocketQuery;
-
-/// Chunk size in bytes. A hex-encoded chunk must fit in one request.
-const CHUNK_BYTES: usize = 100;
-const EVERY: Duration = Duration::from_millis(250);
-/// A member that lacks the configuration for this long has probably refused it.
-const REFUSED_AFTER: Duration = Duration::from_secs(3);
-const TIMEOUT_S: u64 = 60;
+use crate::ui::query::{SocketQuery, Terms};
 
 /// A compiled configuration for the agent of this machine.
 pub struct Offer<'a> {
@@ -47,23 +41,23 @@ pub struct Offer<'a> {
 
 /// The state of the cluster when the differences were shown.
 #[derive(Default)]
-pub struct Review {
-    /// The services that the change touches.
-    services: Vec<String>,
-    /// The lines that each node must allow.
-    approvals: String,
-    before: Option<(Box<Cluster>, Services)>,
-}
+pub struct Review(Effects);
 
 impl Offer<'_> {
-    /// Has the agent examine it, without staging it.
+    /// Has the agent examine it as every member would. Changes nothing.
     pub fn examine(&self) -> Result<(), Failure> {
-        send(self.agent, self.blob, SocketQuery::ConfigExamine)
+        accepted(self.send(&SocketQuery::ConfigExamine)?)?;
+        match running::fetch(self.agent, Some(self.cluster)) {
+            Ok(running) => self.refuse_losses(&mount_options::mistakes(Some(&running), self.cluster)),
+            // As in `review`, a change is possible without a comparison.
+            Err((Exit::Config, _)) => Ok(()),
+            Err(failure) => Err(failure),
+        }
     }
 
     /// Shows the differences and their effects, and refuses a change that would do harm. Changes nothing.
     pub fn review(&self, is_dry_run: bool) -> Result<Review, Failure> {
-        let Offer { agent, path, cluster, blob, .. } = *self;
+        let Offer { agent, path, cluster, .. } = *self;
         let running = match running::fetch(agent, Some(cluster)) {
             Ok(running) => running,
             Err((Exit::Config, why)) if !is_dry_run => {
@@ -77,8 +71,12 @@ impl Offer<'_> {
         preview(&running, cluster, &present).iter().for_each(say);
         if !running.services.is_empty() {
             self.refuse_losses(&missing_resources(&running, cluster, &present, &agent.report()?))?;
-            self.refuse_losses(lost_service(agent, blob)?.as_slice())?;
+            self.check_services()?.iter().for_each(say);
+            if running.services != cluster.services && self.is_for_old_agent()? {
+                say("This node's agent is of version 0.2.0, and does not take the change back if a service fails.");
+            }
         }
+        self.refuse_losses(&mount_options::mistakes(Some(&running), cluster))?;
         self.refuse_losses(heuristics::lost_quorum(agent, &running, cluster)?.as_slice())?;
         // A node that waits for a later configuration may have to skip some.
         if let Err(why) = change::step(&running, cluster)
@@ -93,7 +91,7 @@ impl Offer<'_> {
         if let Some(why) = disks::overlap(cluster) {
             return Err((Exit::Config, format!("{}: {why}", path.display())));
         }
-        let services = affected(&running, cluster, &present).map(|(name, _)| name).collect();
+        let touched = affected(&running, cluster, &present).map(|(name, _)| name).collect();
         let approvals = approvals(&running, cluster);
         self.check_removed(agent, &running, cluster, is_dry_run)?;
         if running.previous_key.is_some() && running.previous_key != cluster.previous_key {
@@ -105,108 +103,64 @@ impl Offer<'_> {
         if is_dry_run {
             dry_run(&running, cluster, &approvals)?;
         }
-        Ok(Review { services, approvals, before: Some((running, present)) })
+        let removes_services = running.services.iter().any(|old| cluster.services.get(old.id()).is_none());
+        Ok(Review(Effects { touched, ran: enabled_in(ServiceState::Running, &present), removes_services, approvals }))
     }
 
-    /// Proposes it, and waits for the outcome.
-    pub fn apply(&self, Review { services, approvals, before }: Review) -> Result<Exit, Failure> {
-        let Offer { agent, cluster, blob, .. } = *self;
-        // The question may have waited for a long time.
-        self.refuse_losses(lost_service(agent, blob)?.as_slice())?;
-        send(agent, blob, SocketQuery::ConfigApply(&self.is_off.join(",")))?;
-        let removes_services = before
-            .as_ref()
-            .is_some_and(|(old, _)| old.services.iter().any(|it| cluster.services.get(it.id()).is_none()));
-        let result = self.await_effect(agent, Settings::from_cluster(cluster).stamp(), &approvals, &services);
-        if let (Err(_), Some((old, present)), false) = (&result, before, self.force) {
-            let stuck = take_back::stuck(&present, &agent.report()?);
-            let helps = !stuck.is_empty() && take_back::is_harmless(&old, cluster, &present, &stuck);
-            if helps && let Some(restored) = take_back::restored(&old, cluster) {
-                return self.take_back(agent, &restored, &stuck.join(", "), &take_back::running(&present));
-            }
+    /// Proposes it, and waits for the outcome. Succeeds only if it is active, or a later change has built on it. Exit
+    /// code 5 means that it never was active and never will be.
+    pub fn apply(&self, Review(effects): Review) -> Result<Exit, Failure> {
+        let is_for_old_agent = self.is_for_old_agent()?;
+        // The question may have waited for a long time. A newer agent checks this as it takes the change.
+        if is_for_old_agent && !self.force {
+            self.check_services()?;
         }
-        if result == Ok(Exit::Ok) && removes_services {
-            self.await_removals(agent)?;
-        }
-        result
-    }
-
-    /// Waits until no member holds a service of an earlier configuration, and warns of one that does not stop. The
-    /// change itself stands, so that setup goes on to install it.
-    fn await_removals(&self, agent: Client<'_>) -> Result<(), Failure> {
-        let mut wait = Wait::new("quorate config", self.timeout_s.unwrap_or(DONE_WITHIN_S));
-        loop {
-            let Services { outdated, .. } = agent.report()?;
-            let Some(Outdated { name, node, .. }) = outdated.iter().find(|old| !old.stuck) else {
-                for Outdated { name, node, .. } in outdated {
-                    remark(format_args!("WARNING: {name} is STILL ACTIVE on {node}. See `quorate service list`."));
-                }
-                return Ok(());
-            };
-            wait.pause(&format!("{name} has not stopped on {node} yet"))?;
-        }
-    }
-
-    /// Applies the configuration in which the services have their old settings, waits for these `names`, and fails.
-    /// `list`: the services that are stuck.
-    fn take_back(&self, agent: Client<'_>, restored: &Cluster, list: &str, names: &[String]) -> Result<Exit, Failure> {
-        remark(format_args!("Taking the change of the services back, so that {list} can run again."));
-        send(agent, &file::encode(self.path, restored)?, SocketQuery::ConfigApply(""))?;
-        let exit = self.await_effect(agent, Settings::from_cluster(restored).stamp(), "", names)?;
-        if exit != Exit::Ok {
-            return Ok(exit);
-        }
-        let why = format!(
-            "{list} could not be stopped, so all services run with their old configuration. Fix the cause that \
-             `quorate events` names on that service's node, and repeat this command. If the change itself is the fix, \
-             run `quorate service stop` first"
-        );
-        Err((Exit::No, why))
+        let terms =
+            Terms { base: self.base, replaces: self.replaces, force: self.force, is_off: &self.is_off.join(",") };
+        let reply = self.send(&SocketQuery::ConfigPropose(terms)).map_err(|(exit, why)| match exit {
+            Exit::Timeout => (exit, format!("{why} `quorate config status` shows whether it has taken the change.")),
+            _ => (exit, why),
+        })?;
+        accepted(reply)?;
+        let revision = (!is_for_old_agent).then(|| Revision::of(self.cluster.version, self.blob));
+        self.follow(Settings::from_cluster(self.cluster).stamp(), revision, effects)
     }
 
     /// Ends a run whose contents are active already. An earlier run may have given up waiting for their effect.
     pub fn confirm_active(&self) -> Result<Exit, Failure> {
-        let ConfigStatus { active, .. } = self.agent.report()?;
-        let stuck =
-            if self.cluster.services.is_empty() { Vec::new() } else { take_back::still_stuck(&self.agent.report()?) };
-        self.await_effect(self.agent, ConfigStamp { version: active.version, digest: active.digest }, "", &stuck)
+        let ConfigStatus { active, revision, .. } = self.agent.report()?;
+        let mut effects = Effects::default();
+        if !self.cluster.services.is_empty() {
+            effects.touched = enabled_in(ServiceState::Stuck, &self.agent.report()?);
+        }
+        let revision = revision.and_then(|revision| revision.parse().ok());
+        self.follow(ConfigStamp { version: active.version, digest: active.digest }, revision, effects)
     }
 
-    /// Waits for the configuration, for its copy, for its disks, and for these services. `approvals`: see `follow`.
-    fn await_effect(
-        &self,
-        agent: Client<'_>,
-        config: ConfigStamp,
-        approvals: &str,
-        services: &[String],
-    ) -> Result<Exit, Failure> {
-        match self.follow(config, approvals)? {
-            Exit::Ok => {
-                self.await_copy(agent)?;
-                await_disks(agent, Wait::new("quorate config", self.timeout_s.unwrap_or(DONE_WITHIN_S)))?;
-                self.follow_services(services)
-            }
-            exit => Ok(exit),
-        }
+    fn follow(&self, config: ConfigStamp, revision: Option<Revision>, effects: Effects) -> Result<Exit, Failure> {
+        let Offer { agent, running_only, timeout_s, .. } = *self;
+        Follower { agent, config, revision, effects, running_only, timeout_s }.outcome()
     }
 
-    /// Waits until the quorum disk has the active configuration, and says what is left for the operator to do.
-    fn await_copy(&self, agent: Client<'_>) -> Result<(), Failure> {
-        let mut wait = Wait::new("quorate config", self.timeout_s.unwrap_or(TIMEOUT_S));
-        loop {
-            let Reply { state, text, .. }: Reply = agent.poll(SocketQuery::ConfigStore)?;
-            if state == State::Done {
-                text.lines().for_each(say);
-                return Ok(());
-            }
-            let why = format!("the configuration is active, but may not survive a power cut: {text}");
-            // Setup installs it on each node next, and a broken disk must not keep it from that.
-            if state == State::Failed && self.running_only {
-                remark(format_args!("quorate config: {why}"));
-                return Ok(());
-            }
-            wait.pause(&why)?;
+    fn is_for_old_agent(&self) -> Result<bool, Failure> {
+        Ok(self.agent.report::<ConfigStatus>()?.revision.is_none())
+    }
+
+    /// Sends a query with the compiled configuration.
+    fn send(&self, query: &SocketQuery<'_>) -> Result<Reply, Failure> {
+        if self.is_for_old_agent()? {
+            return upload::query(self.agent, query, self.blob);
         }
+        self.agent.query_with(query, self.blob)
+    }
+
+    /// Refuses a change that would leave a running service down. Returns the warning that it could not be taken back.
+    fn check_services(&self) -> Result<Option<String>, Failure> {
+        let Reply { state, text, .. } = self.send(&SocketQuery::ConfigLoss)?;
+        if state != State::Done {
+            return self.refuse_losses(&[format!("{}.", text.trim_end())]).map(|()| None);
+        }
+        Ok(Some(text).filter(|warning| !warning.is_empty() && !self.force))
     }
 
     /// Refuses a removal before the question, where the agent would refuse it afterwards.
@@ -236,75 +190,16 @@ impl Offer<'_> {
             false => Err((Exit::Config, "nothing was changed. `config apply --force` does it anyway".into())),
         }
     }
+}
 
-    /// Waits until each of these services runs or has failed.
-    fn follow_services(&self, names: &[String]) -> Result<Exit, Failure> {
-        let mut wait = Wait::new("quorate config", self.timeout_s.unwrap_or(DONE_WITHIN_S));
-        let mut failure: Option<Failure> = None;
-        for name in names {
-            match wait.until_done(self.agent, || SocketQuery::Settled(name)) {
-                Ok::<Reply, _>(reply) => say(reply.text.trim_end()),
-                // One service can hold up several others.
-                Err(new) if failure.as_ref() == Some(&new) => {}
-                Err(new) => remark(&failure.insert(new).1),
-            }
-        }
-        let Some((exit, _)) = failure else { return Ok(Exit::Ok) };
-        let why = match exit {
-            Exit::Timeout => "the configuration is active, but its services were not confirmed in time.",
-            _ => {
-                "the configuration is active, but not all services run as configured. To fix that or to go back, \
-                 apply another configuration."
-            }
-        };
-        Err((exit, why.into()))
-    }
+fn accepted(reply: Reply) -> Result<(), Failure> {
+    (reply.state == State::Done).ok_or_else(|| (Exit::Config, format!("refused: {}", reply.text)))
+}
 
-    /// Reports the progress until the configuration is active here. `approvals`: the lines that it may need in
-    /// each node's list of allowed resources.
-    fn follow(&self, config: ConfigStamp, approvals: &str) -> Result<Exit, Failure> {
-        let until = Instant::now() + Duration::from_secs(self.timeout_s.unwrap_or(TIMEOUT_S));
-        let mut hint_at = (!approvals.is_empty()).then(|| Instant::now() + REFUSED_AFTER);
-        let mut printed = String::new();
-        loop {
-            let Reply { state, text, value } = self.agent.poll::<Activation>(SocketQuery::IsActive(config))?;
-            text.lines().filter(|line| printed.lines().all(|old| old != *line)).for_each(say);
-            printed = text;
-            match state {
-                State::Done => return Ok(Exit::Ok),
-                State::Waiting => {}
-                State::Failed if value.as_ref().is_some_and(|progress| progress.replaced) => {
-                    return Err((Exit::Config, format!("configuration {config} was replaced by another one")));
-                }
-                // The configuration is active, and the text names the failed heuristics.
-                State::Failed => return Ok(Exit::No),
-            }
-            let now = Instant::now();
-            // A member that is silent has refused nothing.
-            if let Some(ago_ms) = value.and_then(|progress| progress.lacking_ms_ago)
-                && hint_at.take_if(|at| now >= *at + Duration::from_millis(ago_ms)).is_some()
-            {
-                remark(format_args!(
-                    "They have probably refused it; `quorate config status` there shows why. Every node needs these \
-                     lines in /etc/quorate/allowed:{approvals}"
-                ));
-            }
-            if now >= until {
-                let status: ConfigStatus = self.agent.report()?;
-                if status.active.version == config.version {
-                    remark("Gave up waiting. The configuration is active; the lines above say what is still due.");
-                    return Ok(Exit::Timeout);
-                }
-                remark(
-                    "Gave up waiting. The change stays pending until it can become active, or you apply another \
-                     change. Until then, no node can begin to use a data disk that this change removes. `quorate \
-                     config status` on each node shows what it waits for, or why it refuses.",
-                );
-                return Ok(Exit::Timeout);
-            }
-            std::thread::sleep(EVERY);
-        }
-    }
+/// The names of the services in this state that no operator has stopped.
+fn enabled_in(state: ServiceState, present: &Services) -> Vec<String> {
+    let services = present.services.iter().filter(|service| service.enabled && service.state == state);
+    services.map(|service| service.name.clone()).collect()
 }
 
 /// Refuses a change that no running cluster can make, and lists the lines that the nodes must allow.
@@ -316,34 +211,6 @@ fn dry_run(running: &Cluster, next: &Cluster, approvals: &str) -> Result<Exit, F
         say(format_args!("Every node needs these lines in /etc/quorate/allowed:{approvals}"));
     }
     Ok(Exit::Ok)
-}
-
-/// The agent's sentence for a running service that the compiled configuration would leave down.
-fn lost_service(agent: Client<'_>, blob: &[u8]) -> Result<Option<String>, Failure> {
-    upload(agent, blob)?;
-    let Reply::<serde::de::IgnoredAny> { state, text, .. } = agent.query(SocketQuery::ConfigLoss)?;
-    Ok((state != State::Done).then(|| format!("{}.", text.trim_end())))
-}
-
-/// Sends the compiled configuration, and then the query that says what to do with it.
-fn send(agent: Client<'_>, blob: &[u8], last: SocketQuery<'_>) -> Result<(), Failure> {
-    upload(agent, blob)?;
-    request(agent, last)
-}
-
-fn request(agent: Client<'_>, query: SocketQuery<'_>) -> Result<(), Failure> {
-    match agent.query(query)? {
-        Reply::<serde::de::IgnoredAny> { state: State::Done, .. } => Ok(()),
-        Reply { text, .. } => Err((Exit::Config, format!("refused: {text}"))),
-    }
-}
-
-fn upload(agent: Client<'_>, blob: &[u8]) -> Result<(), Failure> {
-    for (number, chunk) in blob.chunks(CHUNK_BYTES).enumerate() {
-        let hex: String = chunk.iter().map(|byte| format!("{byte:02x}")).collect();
-        request(agent, SocketQuery::ConfigPut(number * CHUNK_BYTES, &hex))?;
-    }
-    Ok(())
 }
 
 /// Warns of the harm that a removed machine can do until it learns of its removal, from a member or the quorum disk.

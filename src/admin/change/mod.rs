@@ -8,6 +8,5 @@ pub(crate) mod local;
 pub(crate) mod numbering;
 pub mod preview;
 pub(crate) mod running;
-pub(crate) mod take_back;
 pub(crate) mod version;
 pub mod wwids;

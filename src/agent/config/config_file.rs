@@ -1,8 +1,9 @@
-//! Reads a configuration file named by an operator on a console. This uses a separate thread, because the file may be
-//! on a hanging disk.
+//! Reads the configurations that operators hand over. A file that is named on a console needs a separate thread,
+//! because it may be on a hanging disk.
 
 use std::fs::OpenOptions;
 use std::io::{self, Read};
+use std::os::fd::BorrowedFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::task::{Context, Poll};
@@ -12,7 +13,9 @@ use rustix::fs::OFlags;
 use super::reconfigure::Blob;
 use super::refusal::{Refusal, because};
 use crate::agent::worker::Worker;
+use crate::api::attachment;
 use crate::base::limits::BLOB_BYTES_MAX;
+use crate::config::{Cluster, blob};
 use crate::ui::request::ApplyCommand;
 
 /// There is a single buffer, which is passed to the thread and back.
@@ -52,6 +55,15 @@ impl ConfigFile {
         let blob = &**self.blob.insert(blob);
         Some((command, read.map(|()| blob)))
     }
+}
+
+/// The configuration that a client has attached to its request. The buffer is gone before the deep calls that follow.
+#[inline(never)]
+pub fn attached(file: Option<BorrowedFd<'_>>) -> Result<Cluster, Refusal> {
+    let file =
+        file.ok_or_else(|| because("the request has no configuration; are agent and command the same version?"))?;
+    let mut buffer = [0; BLOB_BYTES_MAX];
+    blob::decode(attachment::read(file, &mut buffer).map_err(because)?).map_err(because)
 }
 
 /// Reads a compiled configuration, and blocks as long as its disk does.

@@ -2,8 +2,10 @@
 
 pub(super) mod config_area;
 pub(super) mod config_file;
+pub(super) mod fates;
 pub(crate) mod installed;
 pub(super) mod programs;
 pub(super) mod reconfigure;
 pub(super) mod refusal;
+mod take_back;
 pub(super) mod transfer;

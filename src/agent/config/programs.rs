@@ -23,9 +23,13 @@ const DIR: &str = "/etc/quorate/programs";
 const ALLOWED: &str = "/etc/quorate/allowed";
 const ALLOWED_BYTES_MAX: usize = 16 * 1024;
 
-/// Checks that every program of the next configuration is allowed on this machine.
-pub fn in_place(running: &Cluster, next: &Cluster) -> Result<(), Refusal> {
+/// Checks that every program of the next configuration is allowed on this machine. `restores`: its services are those
+/// that this agent had before the last change.
+pub fn in_place(running: &Cluster, next: &Cluster, restores: bool) -> Result<(), Refusal> {
     check(running, next, Path::new(DIR))?;
+    if restores {
+        return Ok(());
+    }
     check_services(running, next, Path::new(DIR), Path::new(ALLOWED))
 }
 

@@ -1,17 +1,33 @@
-//! Receives configurations from operators, checks them, and switches the agent to a new one.
+//! The only way in which a change enters this node: from the socket, from a console, or as a take-back.
 //!
 //! The core only knows the stamps and settings of configurations. The blobs with names, addresses and heuristics are
 //! kept here.
 
-use super::programs;
+use super::fates::{Fates, Trial};
 use super::refusal::{Refusal, because};
+use super::{programs, take_back};
 use crate::base::limits::BLOB_BYTES_MAX;
 use crate::base::{ConfigStamp, Key, NodeId};
+use crate::cluster::services::Probation;
 use crate::cluster::{Node, Settings};
-use crate::config::{Cluster, blob, change};
+use crate::config::service::Services;
+use crate::config::{Cluster, Revision, blob, change};
 use crate::ui::services::losses::NamedLoss;
 
 pub type Blob = heapless::Vec<u8, BLOB_BYTES_MAX>;
+
+/// A change, whole and with all its terms. Nothing of it is kept unless it is accepted.
+pub struct Proposal<'a> {
+    pub cluster: &'a Cluster,
+    /// The configuration that it builds on. `None`: whichever is active.
+    pub base: Option<Revision>,
+    /// The pending change that it may replace.
+    pub replaces: Option<ConfigStamp>,
+    /// See `change::removes_only`.
+    pub is_off: &'a str,
+    /// It may leave a running service down, and is never taken back.
+    pub force: bool,
+}
 
 /// The configurations of this node as blobs.
 pub struct Configs {
@@ -20,7 +36,7 @@ pub struct Configs {
     /// The configuration that the core has staged or is about to stage.
     pub(super) next: (ConfigStamp, Box<Blob>),
     next_cluster: Box<Cluster>,
-    /// The configuration being received from a peer or an operator.
+    /// The configuration being received from a peer or the quorum disk.
     pub(super) incoming: Box<Blob>,
     /// The active or staged blob being sent to a peer, with its secrets encrypted under a key that the peer holds.
     pub(super) outgoing: Box<Blob>,
@@ -30,8 +46,9 @@ pub struct Configs {
     pub(super) ask_ms: u64,
     /// The last refused configuration, its retry time, and the reason.
     pub(super) refused: Option<(ConfigStamp, u64, Refusal)>,
-    /// When the operator last uploaded a chunk.
-    pub(super) operator_ms: u64,
+    /// The services of the configuration before the active one.
+    previous_services: Box<Services>,
+    pub fates: Fates,
 }
 
 pub(super) fn encode(cluster: &Cluster, into: &mut Blob) -> Result<(), Refusal> {
@@ -41,14 +58,21 @@ pub(super) fn encode(cluster: &Cluster, into: &mut Blob) -> Result<(), Refusal> 
     length.map(drop).map_err(because)
 }
 
+fn probation(now_ms: u64, next: &Cluster, node: &Node) -> Probation {
+    let settings = Settings::from_cluster(next);
+    Probation::new(settings.stamp(), &settings.services, node.service_overview().as_ref(), now_ms)
+}
+
 impl Configs {
     /// Allocates all buffers up front.
     pub fn new(cluster: &Cluster) -> Configs {
         let mut bytes = Box::new(Blob::new());
         // Cannot fail, because the configuration was decoded from a blob.
         let _ = encode(cluster, &mut bytes);
+        let revision = Revision::of(cluster.version, &bytes);
         Configs {
-            running_fingerprint: blob::fingerprint(&bytes),
+            running_fingerprint: revision.fingerprint,
+            fates: Fates::new(revision),
             running: (Settings::from_cluster(cluster).stamp(), bytes),
             next: (ConfigStamp::NONE, Box::new(Blob::new())),
             next_cluster: Box::new(cluster.clone()),
@@ -58,28 +82,8 @@ impl Configs {
             from: None,
             ask_ms: 0,
             refused: None,
-            operator_ms: 0,
+            previous_services: Box::default(),
         }
-    }
-
-    /// Appends a hex-encoded chunk of an operator's blob. Chunks must arrive in order; offset 0 starts a new blob.
-    pub fn put(&mut self, now_ms: u64, offset: usize, hex: &str) -> Result<(), Refusal> {
-        self.from = None;
-        self.operator_ms = now_ms;
-        self.incoming.truncate(if offset == 0 { 0 } else { self.incoming.len() });
-        if self.incoming.len() != offset {
-            return Err(because("another transfer has interrupted this one; try again"));
-        }
-        for pair in hex.as_bytes().chunks(2) {
-            let byte = core::str::from_utf8(pair).ok().and_then(|pair| u8::from_str_radix(pair, 16).ok());
-            let Some(byte) = byte.filter(|_| pair.len() == 2 && pair[0].is_ascii_hexdigit()) else {
-                return Err(because("invalid hex digits"));
-            };
-            if self.incoming.push(byte).is_err() {
-                return Err(because("the configuration is too large"));
-            }
-        }
-        Ok(())
     }
 
     /// Replaces the incoming blob with a complete one.
@@ -90,42 +94,98 @@ impl Configs {
         let _ = self.incoming.extend_from_slice(blob);
     }
 
-    /// Checks the operator's complete blob. Returns the settings for the core if it may be staged.
-    /// `is_off`: see `change::removes_only`.
-    pub fn apply(&mut self, node: &Node, running: &Cluster, is_off: &str) -> Result<Settings, Refusal> {
-        let staged = node.staged_config().version.max(self.next.0.version);
-        let cluster = blob::decode(&self.incoming).map_err(because)?;
-        if cluster.version <= staged {
+    /// Checks an operator's change, and keeps it as the next configuration. Returns the settings for the core, or
+    /// `None` if this very change is active or pending already, as when all nodes are given it at once.
+    pub fn propose(
+        &mut self,
+        now_ms: u64,
+        proposal: &Proposal<'_>,
+        node: &Node,
+        running: &Cluster,
+    ) -> Result<Option<Settings>, Refusal> {
+        let Proposal { cluster, is_off, force, .. } = *proposal;
+        // Between a switch and the next proposal, `next_cluster` is the active configuration.
+        let is_known = *self.next_cluster == *cluster;
+        if is_known && self.next.0 == ConfigStamp::NONE {
+            return Ok(None);
+        }
+        let mut accepted = None;
+        if !is_known {
+            self.check_base(proposal)?;
+            // The removals of a configuration that a view names have been agreed on already.
+            if node.wanted_config() != Some(Settings::from_cluster(cluster).stamp()) {
+                change::removes_only(is_off, running, cluster).map_err(because)?;
+            }
+            if !force {
+                Configs::check_services(cluster, node, running)?;
+            }
+            accepted = Some(self.accept(cluster, node, running)?);
+            // A rival that is on its way must not replace it before the core has it.
+            self.from = None;
+        }
+        let trial = if force { None } else { self.trial(now_ms, node, running) };
+        self.fates.note_proposal(trial);
+        Ok(accepted)
+    }
+
+    /// Refuses a change that would undo another one unasked.
+    fn check_base(&self, proposal: &Proposal<'_>) -> Result<(), Refusal> {
+        let (active, pending) = (self.revision(), self.next.0);
+        if let Some(base) = proposal.base.filter(|base| *base != active) {
             return Err(because(format_args!(
-                "cluster.version: version {staged} is already being agreed on; use a higher version"
+                "this change builds on revision {base}, but {active} is active; make it again"
             )));
         }
-        // The removals of a configuration that a view names have been agreed on already.
-        if node.wanted_config() != Some(Settings::from_cluster(&cluster).stamp()) {
-            change::removes_only(is_off, running, &cluster).map_err(because)?;
+        if pending == ConfigStamp::NONE {
+            return Ok(());
         }
-        self.accept(&cluster, node, running)
+        if proposal.replaces != Some(pending) {
+            return Err(because(format_args!(
+                "configuration {pending} is being agreed on; make this change again when that one is active"
+            )));
+        }
+        if proposal.cluster.version <= pending.version {
+            let pending = pending.version;
+            let why =
+                format_args!("cluster.version: version {pending} is already being agreed on; use a higher version");
+            return Err(because(why));
+        }
+        Ok(())
     }
 
-    /// Checks the operator's complete blob as if a peer had offered it, and forgets it.
-    pub fn try_out(&mut self, node: &Node, running: &Cluster) -> Result<(), Refusal> {
-        let decoded = blob::decode(&self.incoming);
-        self.forget_upload();
-        Configs::examine(decoded.as_ref().map_err(because)?, node, running).map(drop)
+    /// The probation of the next configuration. `None` if that could not be taken back.
+    fn trial(&self, now_ms: u64, node: &Node, running: &Cluster) -> Option<Trial> {
+        if self.next_cluster.services == running.services {
+            return None;
+        }
+        Some(Trial {
+            revision: Revision::of(self.next.0.version, &self.next.1),
+            undo: take_back::stamp(running, &self.next_cluster).ok()?,
+            probation: probation(now_ms, &self.next_cluster, node),
+        })
     }
 
-    /// Ends an upload that is not applied. The peers may offer that configuration next.
-    pub fn forget_upload(&mut self) {
-        self.incoming.clear();
-        self.operator_ms = 0;
+    /// Proposes the services of the previous configuration again. That change is never taken back itself.
+    pub fn take_back(&mut self, now_ms: u64, node: &Node, running: &Cluster) -> Result<Option<Settings>, Refusal> {
+        // An operator's change that the core does not have yet ends the probation too.
+        if self.next.0 != ConfigStamp::NONE {
+            return Err(because("a later change is under way"));
+        }
+        let cluster = &take_back::restored(&self.next_cluster, &self.previous_services);
+        let proposal = Proposal { cluster, base: Some(self.revision()), replaces: None, is_off: "", force: true };
+        self.propose(now_ms, &proposal, node, running)
     }
 
-    /// Rule S8: refuses the operator's complete blob if it would leave a running service down. Only the node that is
-    /// given a change asks this. A peer's refusal would come too late, since an operator may have forced the change.
-    pub fn check_services(&self, node: &Node, running: &Cluster) -> Result<(), Refusal> {
+    /// The warning that this change of running services could not be taken back.
+    pub fn warning(now_ms: u64, next: &Cluster, node: &Node, running: &Cluster) -> Option<Refusal> {
+        take_back::warning(&probation(now_ms, next, node), running, next)
+    }
+
+    /// Rule S8: refuses a change that would leave a running service down. Only the node that is given a change asks
+    /// this. A peer's refusal would come too late, since an operator may have forced the change.
+    pub fn check_services(next: &Cluster, node: &Node, running: &Cluster) -> Result<(), Refusal> {
         let Some(overview) = node.service_overview() else { return Ok(()) };
-        let next = blob::decode(&self.incoming).map_err(because)?;
-        // The command could neither confirm the result, nor take the change back.
+        // This node could neither confirm the result, nor take the change back.
         if let Some(unheard) = node.out_of_earshot().first().and_then(|id| running.node(id))
             && next.services != running.services
         {
@@ -135,21 +195,23 @@ impl Configs {
                 unheard.name
             )));
         }
-        match overview.first_loss(&Settings::from_cluster(&next).services) {
-            Some(loss) => Err(because(NamedLoss(loss, [&next, running]))),
+        match overview.first_loss(&Settings::from_cluster(next).services) {
+            Some(loss) => Err(because(NamedLoss(loss, [next, running]))),
             None => Ok(()),
         }
     }
 
-    /// Checks a complete configuration. Returns the settings for the core.
-    fn examine(cluster: &Cluster, node: &Node, running: &Cluster) -> Result<Settings, Refusal> {
+    /// Checks a configuration as every member does, and changes nothing. Returns the settings for the core.
+    pub fn examine(&self, cluster: &Cluster, node: &Node, running: &Cluster) -> Result<Settings, Refusal> {
         let settings = Settings::from_cluster(cluster);
         // The members have judged the way to a configuration that a view names.
         let is_agreed = node.wanted_config() == Some(settings.stamp());
         let possible = if is_agreed { change::may_catch_up } else { change::allowed };
         possible(running, cluster, node.id()).map_err(because)?;
         change::secret_keys(running, cluster).map_err(because)?;
-        programs::in_place(running, cluster)?;
+        // A take-back must not fail because the old services were allowed only by the image that had them.
+        let restores = cluster.version - 1 == running.version && cluster.services == *self.previous_services;
+        programs::in_place(running, cluster, restores)?;
         // It may come from a node that is no member, and has not checked this.
         if node.followed().is_some() && !is_agreed {
             change::step(running, cluster).map_err(because)?;
@@ -162,10 +224,9 @@ impl Configs {
 
     /// Checks a complete configuration and keeps it as the next one.
     pub(super) fn accept(&mut self, cluster: &Cluster, node: &Node, running: &Cluster) -> Result<Settings, Refusal> {
-        let settings = Configs::examine(cluster, node, running)?;
-        self.incoming.clear();
-        self.refused = None;
+        let settings = self.examine(cluster, node, running)?;
         encode(cluster, &mut self.next.1)?;
+        self.refused = None;
         (*self.next_cluster).clone_from(cluster);
         self.next.0 = settings.stamp();
         Ok(settings)
@@ -174,6 +235,11 @@ impl Configs {
     /// The fingerprint of the active configuration, with the settings that wait for the next agent.
     pub fn running_fingerprint(&self) -> u64 {
         self.running_fingerprint
+    }
+
+    /// The name of the active configuration.
+    pub fn revision(&self) -> Revision {
+        Revision { version: self.running.0.version, fingerprint: self.running_fingerprint }
     }
 
     /// The stamp of `next`, or `ConfigStamp::NONE`.
@@ -187,13 +253,15 @@ impl Configs {
     }
 
     /// Call this after each step. Returns the configuration if the core has switched to the staged one.
-    pub fn in_use(&mut self, node: &Node) -> Option<&Cluster> {
+    pub fn in_use(&mut self, node: &Node, before: &Cluster) -> Option<&Cluster> {
         let now = node.settings().config_version;
         if now == self.running.0.version || self.next.0 != node.settings().stamp() {
             return None;
         }
         core::mem::swap(&mut self.running, &mut self.next);
         self.running_fingerprint = blob::fingerprint(&self.running.1);
+        self.fates.note_active(self.revision(), self.running.0);
+        (*self.previous_services).clone_from(&before.services);
         self.outgoing_is = None;
         self.next.0 = ConfigStamp::NONE;
         Some(&self.next_cluster)

@@ -13,8 +13,6 @@ use crate::wire::{Keys, Message};
 pub(super) const ASK_AGAIN_MS: u64 = 250;
 /// Delay before a refused configuration is examined again. The state of the cluster may have changed by then.
 pub(super) const REFUSED_MS: u64 = 10_000;
-/// Fetching from peers is suspended for this long after each chunk uploaded by an operator.
-pub(super) const OPERATOR_MS: u64 = 1_000;
 
 pub(super) fn cover(cluster: &mut Cluster, key: &Key, config: ConfigStamp, into: &mut Blob) -> Option<()> {
     let _ = into.resize_default(BLOB_BYTES_MAX);
@@ -125,9 +123,6 @@ impl Configs {
 
     /// The next chunk request and its destination, if one is due.
     pub fn turn(&mut self, now_ms: u64, node: &Node) -> Option<(NodeId, Message)> {
-        if now_ms < self.operator_ms + OPERATOR_MS {
-            return None;
-        }
         let (to, config) = node.offered_configs().find(|(_, config)| self.may_try(now_ms, *config))?;
         if self.from != Some((to, config)) {
             self.incoming.clear();

@@ -15,6 +15,7 @@ pub(crate) mod source;
 mod system_shell;
 
 use std::fmt::{self, Write};
+use std::os::fd::BorrowedFd;
 use std::task::Context;
 
 use rustix::event::PollFd;
@@ -24,22 +25,25 @@ use self::consoles::Consoles;
 use self::hooks::Hooks;
 use self::server::Server;
 use self::source::{Notes, Source, VERSION};
-use super::config::reconfigure::Configs;
-use super::config::refusal::because;
+use super::config::config_file::attached;
+use super::config::reconfigure::{Configs, Proposal};
+use super::config::refusal::{Refusal, because};
 use super::host::system::Host;
 use crate::api::State;
 use crate::base::{Key, Version};
 use crate::cluster::Settings;
 use crate::cluster::leaving::Leaving;
+use crate::cluster::services::Setback;
 use crate::drv::os::process;
 use crate::health::{Onsets, Severity, Subjects, Troubles};
 use crate::trial::call;
 use crate::ui::json::Json;
 use crate::ui::level::Level;
-use crate::ui::messages::gate_line;
-use crate::ui::query::{Query, SocketQuery};
+use crate::ui::messages::{WithNames, gate_line};
+use crate::ui::query::{Query, SocketQuery, Terms};
 use crate::ui::render::sentence;
 use crate::ui::request::Request;
+use crate::ui::snapshot::TakeBackCause;
 use crate::ui::{AgentInfo, Snapshot, answer, health, reply};
 
 /// Delay before output is retried on a console that did not accept all of it.
@@ -155,6 +159,13 @@ impl Operator {
         self.notes.hooks = self.hooks.info();
     }
 
+    /// Puts a setback into words, with the names of the active configuration.
+    pub fn describe(&self, source: &Source<'_>, setback: Setback) -> TakeBackCause {
+        let mut cause = TakeBackCause::of(b"");
+        source.with_snapshot(self.notes, &mut |snapshot| cause = TakeBackCause::written(WithNames(snapshot, setback)));
+        cause
+    }
+
     /// Answers consoles and clients.
     pub fn serve(&mut self, source: &Source<'_>, configs: &mut Configs, host: &mut Host) -> Orders {
         // A new configuration may have become active since the last look.
@@ -168,7 +179,7 @@ impl Operator {
             self.socket_check_ms = source.now_ms + SOCKET_CHECK_MS;
             self.server.restore();
         }
-        self.server.serve(source.now_ms, &mut |line, out| desk.answer_client(line, out));
+        self.server.serve(source.now_ms, &mut |line, file, out| desk.answer_client(line, file, out));
         desk.orders
     }
 
@@ -215,21 +226,17 @@ impl Desk<'_> {
         });
     }
 
-    fn answer_client(&mut self, line: &str, out: &mut dyn Write) -> fmt::Result {
-        let Source { now_ms, node, cluster, leaving, .. } = *self.source;
+    fn answer_client(&mut self, line: &str, file: Option<BorrowedFd<'_>>, out: &mut dyn Write) -> fmt::Result {
+        let Source { now_ms, node, leaving, .. } = *self.source;
         let done = match SocketQuery::parse(line) {
             SocketQuery::ConfigEquals(fingerprint) if fingerprint == self.configs.running_fingerprint() => Ok(()),
             SocketQuery::ConfigEquals(_) => Err(because("another configuration is active")),
-            SocketQuery::ConfigPut(offset, hex) => self.configs.put(now_ms, offset, hex),
-            SocketQuery::ConfigExamine => self.configs.try_out(node, cluster),
-            SocketQuery::ConfigLoss => {
-                let checked = self.configs.check_services(node, cluster);
-                self.configs.forget_upload();
-                checked
-            }
-            SocketQuery::ConfigApply(_) if leaving == Leaving::Gone => Err(because("this node has left the cluster")),
-            SocketQuery::ConfigApply(is_off) => {
-                self.configs.apply(node, cluster, is_off).map(|settings| self.orders.config = Some(settings))
+            SocketQuery::ConfigExamine => self.examine(file),
+            SocketQuery::ConfigLoss => return self.preview(file, out),
+            SocketQuery::ConfigPropose(_) if leaving == Leaving::Gone => Err(because("this node has left the cluster")),
+            SocketQuery::ConfigPropose(terms) => self.propose(terms, file),
+            SocketQuery::ConfigFate(change) => {
+                return self.configs.fates.answer(change, self.configs.next_stamp(), out);
             }
             SocketQuery::Installed(version) => {
                 self.notes.installed = Some(Version::written(version));
@@ -262,6 +269,37 @@ impl Desk<'_> {
             Ok(()) => Ok(State::Done),
             Err(why) => reply::outcome(State::Failed, why, text),
         })
+    }
+
+    // A configuration is large, so these three have their own stack frames, which other queries do not touch.
+    #[inline(never)]
+    fn examine(&self, file: Option<BorrowedFd<'_>>) -> Result<(), Refusal> {
+        self.configs.examine(&attached(file)?, self.source.node, self.source.cluster).map(drop)
+    }
+
+    #[inline(never)]
+    fn preview(&self, file: Option<BorrowedFd<'_>>, out: &mut dyn Write) -> fmt::Result {
+        let Source { now_ms, node, cluster, .. } = *self.source;
+        let next = attached(file);
+        let checked = next.as_ref().map_err(Refusal::clone).and_then(|next| {
+            Configs::check_services(next, node, cluster)?;
+            Ok(Configs::warning(now_ms, next, node, cluster).unwrap_or_default())
+        });
+        reply::plain(out, |text| match checked {
+            Ok(warning) => reply::outcome(State::Done, warning, text),
+            Err(why) => reply::outcome(State::Failed, why, text),
+        })
+    }
+
+    #[inline(never)]
+    fn propose(&mut self, terms: Terms<'_>, file: Option<BorrowedFd<'_>>) -> Result<(), Refusal> {
+        let Source { now_ms, node, cluster: running, .. } = *self.source;
+        let Terms { base, replaces, force, is_off } = terms;
+        let proposal = Proposal { cluster: &attached(file)?, base, replaces, is_off, force };
+        if let Some(settings) = self.configs.propose(now_ms, &proposal, node, running)? {
+            self.orders.config = Some(settings);
+        }
+        Ok(())
     }
 }
 

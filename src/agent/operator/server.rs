@@ -8,17 +8,17 @@
 use core::fmt;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Write};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, chown};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 
-use rustix::event::{PollFd, PollFlags};
+use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::fs::{Mode, OFlags};
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 use rustix::process::getuid;
 
-use crate::api::socket;
+use crate::api::{attachment, socket};
 use crate::drv::os::lock_file;
 use crate::drv::sys::peer_uid;
 use crate::ui::answer;
@@ -38,8 +38,8 @@ const ACCEPT_PAUSE_MS: u64 = 100;
 /// Length of the kernel's connection queue.
 const BACKLOG: i32 = 128;
 
-/// Writes the answer to a line. It fails if the answer does not fit.
-pub type Ask<'a> = dyn FnMut(&str, &mut dyn fmt::Write) -> fmt::Result + 'a;
+/// Writes the answer to a line and its attachment. It fails if the answer does not fit.
+pub type Ask<'a> = dyn FnMut(&str, Option<BorrowedFd<'_>>, &mut dyn fmt::Write) -> fmt::Result + 'a;
 
 /// Buffer for an answer.
 type Answer = heapless::Vec<u8, { socket::ANSWER_BYTES_MAX }>;
@@ -78,6 +78,7 @@ struct Client {
     access: Access,
     until_ms: u64,
     request: heapless::Vec<u8, { socket::REQUEST_BYTES_MAX }>,
+    attached: Option<OwnedFd>,
     /// Bytes of the answer sent so far; `None` until there is an answer.
     sent: Option<usize>,
 }
@@ -215,7 +216,14 @@ impl Server {
         };
         stream.set_nonblocking(true).ok()?;
         let access = access(&stream);
-        Some(Client { stream, access, until_ms: now_ms + CLIENT_MS_MAX, request: heapless::Vec::new(), sent: None })
+        Some(Client {
+            stream,
+            access,
+            until_ms: now_ms + CLIENT_MS_MAX,
+            request: heapless::Vec::new(),
+            attached: None,
+            sent: None,
+        })
     }
 }
 
@@ -231,13 +239,15 @@ impl Client {
     fn advance(&mut self, answer: &mut Answer, ask: &mut Ask<'_>) -> bool {
         if self.sent.is_none() {
             match self.read_line() {
+                // A command that has given up waiting has told its user so. Its change must not take effect now.
+                Line::Whole(_) if self.attached.is_some() && has_hung_up(&self.stream) => return true,
                 Line::Whole(length) => {
                     answer.clear();
                     // A line that is not UTF-8 is refused like any other unknown request.
                     let line = core::str::from_utf8(&self.request[..length]).unwrap_or_default().trim();
                     let written = match self.access == Access::Read && SocketQuery::parse(line).changes() {
                         true => answer::refuse_change(&mut Out(answer)),
-                        false => ask(line, &mut Out(answer)),
+                        false => ask(line, self.attached.as_ref().map(AsFd::as_fd), &mut Out(answer)),
                     };
                     // Without the trailer the client knows that the answer is cut off.
                     if written.is_ok() {
@@ -268,7 +278,11 @@ impl Client {
                 return Line::Whole(end);
             }
             let mut bytes = [0u8; 64];
-            match self.stream.read(&mut bytes) {
+            let received = match self.access {
+                Access::All => attachment::receive(&self.stream, &mut bytes, &mut self.attached),
+                Access::Read => self.stream.read(&mut bytes),
+            };
+            match received {
                 // End of input: the request is complete.
                 Ok(0) if self.request.is_empty() => return Line::Gone,
                 Ok(0) => return Line::Whole(self.request.len()),
@@ -293,6 +307,11 @@ fn access(stream: &UnixStream) -> Access {
         Ok(peer) if socket::may_ask(peer, own) => Access::All,
         _ => Access::Read,
     }
+}
+
+fn has_hung_up(stream: &UnixStream) -> bool {
+    let mut polled = [PollFd::new(stream, PollFlags::empty())];
+    rustix::event::poll(&mut polled, Some(&Timespec::default())).is_ok() && polled[0].revents().contains(PollFlags::HUP)
 }
 
 fn is_deleted(file: &File) -> bool {
@@ -361,7 +380,8 @@ mod tests {
     fn a_line_is_answered_at_once_and_silent_clients_make_room() {
         let path = path("line");
         let mut server = Server::bind(&path, None).unwrap();
-        let mut answer = |request: &str, out: &mut dyn fmt::Write| writeln!(out, "you said {request}");
+        let mut answer =
+            |request: &str, _: Option<BorrowedFd<'_>>, out: &mut dyn fmt::Write| writeln!(out, "you said {request}");
         let mut silent: Vec<_> = (0..2 * IDLE_MAX).map(|_| UnixStream::connect(&path).unwrap()).collect();
         let mut client = UnixStream::connect(&path).unwrap();
         client.write_all(b"status\n").unwrap();
@@ -386,13 +406,34 @@ mod tests {
     }
 
     #[test]
+    fn the_change_of_a_client_that_has_given_up_is_dropped() {
+        let path = path("gone");
+        let mut server = Server::bind(&path, None).unwrap();
+        let file = attachment::seal(b"change").unwrap();
+        let clients = ["gone\n", "waits\n"].map(|line| {
+            let client = UnixStream::connect(&path).unwrap();
+            attachment::send(&client, line.as_bytes(), Some(file.as_fd())).unwrap();
+            client
+        });
+        // Unlike a close, this also ends the copy that a child of another test may have.
+        clients[0].shutdown(std::net::Shutdown::Both).unwrap();
+        let mut served = Vec::new();
+        server.serve(0, &mut |line, file, _| {
+            served.push((line.to_owned(), file.is_some()));
+            Ok(())
+        });
+        assert_eq!(served, [("waits".to_owned(), true)]);
+        remove(&path);
+    }
+
+    #[test]
     fn a_client_notices_an_answer_that_did_not_fit() {
         let path = path("long");
         let mut server = Server::bind(&path, None).unwrap();
         std::thread::scope(|scope| {
             let client = scope.spawn(|| crate::api::Client::new(path.to_str()).command("status"));
             while !client.is_finished() {
-                server.serve(0, &mut |_, out| {
+                server.serve(0, &mut |_, _, out| {
                     socket::head(crate::api::Exit::Ok, out)?;
                     out.write_str(&"x".repeat(socket::ANSWER_BYTES_MAX))
                 });
@@ -443,7 +484,7 @@ mod tests {
         crowd.iter().for_each(|mut client| client.write_all(b"status\n").unwrap());
         let mut served = 0;
         let mut serve = || {
-            server.serve(0, &mut |_, _| {
+            server.serve(0, &mut |_, _, _| {
                 served += 1;
                 Ok(())
             });
@@ -463,9 +504,9 @@ mod tests {
         let (ours, mut theirs) = UnixStream::pair().unwrap();
         theirs.write_all(b"x").unwrap();
         server.listener = std::os::fd::OwnedFd::from(ours).into();
-        server.serve(0, &mut |_, _| Ok(()));
+        server.serve(0, &mut |_, _, _| Ok(()));
         assert_eq!((server.descriptors().count(), server.deadline_ms()), (0, Some(ACCEPT_PAUSE_MS)));
-        server.serve(ACCEPT_PAUSE_MS, &mut |_, _| Ok(()));
+        server.serve(ACCEPT_PAUSE_MS, &mut |_, _, _| Ok(()));
         assert_eq!(server.deadline_ms(), Some(2 * ACCEPT_PAUSE_MS), "it was tried again");
         remove(&path);
     }

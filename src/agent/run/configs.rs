@@ -1,14 +1,18 @@
 //! Switches the agent to the active configuration, and exchanges configurations with peers.
 
 use super::Agent;
+use crate::agent::config::reconfigure::{Configs, Proposal};
+use crate::agent::config::refusal::{Refusal, because};
 use crate::agent::host::watchdog;
 use crate::agent::machine::Machine;
 use crate::base::{ConfigStamp, NodeId, NodeSet};
-use crate::cluster::Settings;
 use crate::cluster::event::Event;
 use crate::cluster::leaving::Leaving;
-use crate::config::change;
+use crate::cluster::services::Setback;
+use crate::cluster::{Node, Settings};
+use crate::config::{Cluster, blob, change};
 use crate::drv::os::clock;
+use crate::ui::AgentEvent;
 use crate::ui::request::ApplyCommand;
 use crate::ui::snapshot::{ConfigInfo, DiskCopy};
 use crate::wire::Message;
@@ -20,7 +24,7 @@ impl Agent {
             return;
         }
         let Agent { node, machine, configs, cluster, probes, emulate, .. } = self;
-        let Some(now) = configs.in_use(node) else { return };
+        let Some(now) = configs.in_use(node, cluster) else { return };
         machine.peers.follow(now);
         machine.nodes = node.settings().nodes;
         machine.turn_ms_max = u64::from(now.timing.heartbeat_ms);
@@ -41,6 +45,8 @@ impl Agent {
             boots_with_another: !self.installed.is(self.configs.running_fingerprint()),
             has_old_settings: self.has_old_settings,
             held: self.config_held_until_ms.map(|_| self.configs.next_stamp()),
+            is_on_probation: self.configs.fates.is_on_probation(),
+            taken_back: self.configs.fates.taken_back(),
             copy: self.config_area.as_ref().map_or(DiskCopy::Unknown, |area| area.copy(&self.node)),
         }
     }
@@ -82,31 +88,50 @@ impl Agent {
 
     /// Processes a file that an operator named on a console.
     pub(super) fn take_config_file(&mut self) {
-        match self.config_file.collect() {
-            Some((command, Ok(blob))) => {
-                self.configs.put_whole(blob);
-                self.apply_received(command);
-            }
-            Some((command, Err(why))) => log::error!("{command} refused: {why}"),
-            None => {}
-        }
+        let Agent { node, configs, cluster, config_file, .. } = self;
+        let Some((command, read)) = config_file.collect() else { return };
+        let proposed = read.and_then(|blob| propose_typed(&command, blob, configs, node, cluster));
+        self.apply_typed(command, proposed);
     }
 
     /// Processes a configuration that an operator has pasted into a console.
     pub(super) fn take_pasted_config(&mut self, command: ApplyCommand) {
-        if self.operator.consoles.take_paste(&mut |blob| self.configs.put_whole(blob)) {
-            self.apply_received(command);
-        } else {
-            log::error!("{command} refused: only a serial console takes a pasted configuration; name its file");
+        let Agent { node, configs, cluster, operator, .. } = self;
+        let mut proposed = Err(because("only a serial console takes a pasted configuration; name its file"));
+        operator.consoles.take_paste(&mut |blob| proposed = propose_typed(&command, blob, configs, node, cluster));
+        self.apply_typed(command, proposed);
+    }
+
+    fn apply_typed(&mut self, command: ApplyCommand, proposed: Result<Option<Settings>, Refusal>) {
+        match proposed {
+            Ok(Some(settings)) => self.apply(&settings),
+            Ok(None) => log::info!("{command}: this node has that configuration already"),
+            Err(why) => log::error!("{command} refused: {why}"),
         }
     }
 
-    fn apply_received(&mut self, command: ApplyCommand) {
-        let Agent { node, configs, cluster, .. } = self;
-        let checked = configs.check_services(node, cluster);
-        match checked.and_then(|()| configs.apply(node, cluster, command.is_off.as_str())) {
-            Ok(settings) => self.apply(&settings),
-            Err(why) => log::error!("{command} refused: {why}"),
+    /// Rule S16: takes back a change that this node was given, if it has cost a service.
+    pub(super) fn judge_probation(&mut self, now_ms: u64) {
+        if let Some(setback) = self.configs.fates.judge(now_ms, &self.node) {
+            self.take_back(now_ms, setback);
+        }
+    }
+
+    #[inline(never)]
+    fn take_back(&mut self, now_ms: u64, setback: Setback) {
+        let (operator, source, ..) = self.parts(now_ms);
+        let cause = operator.describe(&source, setback);
+        let version = self.cluster.version;
+        match self.configs.take_back(now_ms, &self.node, &self.cluster) {
+            Ok(settings) => {
+                self.configs.fates.note_failure(cause);
+                self.event_log.record(now_ms, AgentEvent::TakingBack(version, cause));
+                settings.iter().for_each(|settings| self.store_and_stage(now_ms, settings));
+            }
+            Err(why) => {
+                self.configs.fates.let_stand();
+                log::error!("{cause}, but configuration {version} cannot be taken back: {why}");
+            }
         }
     }
 
@@ -114,6 +139,10 @@ impl Agent {
     pub(super) fn apply(&mut self, settings: &Settings) {
         let now_ms = clock::boottime_ms();
         self.event_log.note_applied(now_ms, settings.stamp());
+        self.store_and_stage(now_ms, settings);
+    }
+
+    fn store_and_stage(&mut self, now_ms: u64, settings: &Settings) {
         let is_member = self.node.followed().is_some();
         let (true, Some(area)) = (is_member, &mut self.config_area) else { return self.stage(settings) };
         area.store_ahead(now_ms, &self.node, settings.stamp());
@@ -124,7 +153,7 @@ impl Agent {
         self.config_held_until_ms = Some(now_ms + u64::from(self.cluster.timing.io_timeout_ms));
     }
 
-    /// Stages the configuration that `apply` has held back. A quorum disk that has failed must not prevent a change.
+    /// Stages the configuration that was held back. A quorum disk that has failed must not prevent a change.
     fn stage_when_stored(&mut self, now_ms: u64) {
         let is_storing = self.config_area.as_ref().is_some_and(|area| area.is_storing_ahead());
         if self.config_held_until_ms.take_if(|until_ms| !is_storing || now_ms >= *until_ms).is_some()
@@ -151,8 +180,28 @@ impl Agent {
         if let Some(message) = answer {
             machine.peers.send(NodeSet::of(from), machine.incarnation, &message);
         }
-        if let Some(settings) = taken {
-            self.stage(&settings);
+        let Some(settings) = taken else { return };
+        // The copy ahead may be that of the rival which has just lost the tie.
+        if self.node.staged_config().version == settings.config_version
+            && let Some(area) = &mut self.config_area
+        {
+            area.store_ahead(now_ms, &self.node, settings.stamp());
         }
+        self.stage(&settings);
     }
+}
+
+/// Proposes a configuration from a console. Its version is fixed, and a higher one replaces a pending change.
+#[inline(never)]
+fn propose_typed(
+    command: &ApplyCommand,
+    blob: &[u8],
+    configs: &mut Configs,
+    node: &Node,
+    running: &Cluster,
+) -> Result<Option<Settings>, Refusal> {
+    let cluster = &blob::decode(blob).map_err(because)?;
+    let (replaces, is_off) = (Some(configs.next_stamp()), command.is_off.as_str());
+    let proposal = Proposal { cluster, base: None, replaces, is_off, force: false };
+    configs.propose(clock::boottime_ms(), &proposal, node, running)
 }

@@ -359,6 +359,7 @@ impl Agent {
         self.root_disk.turn(now_ms);
         self.leave_further(now_ms);
         self.record_run(now_ms);
+        self.judge_probation(now_ms);
         self.serve(now_ms);
         self.drive_resources();
         if self.may_exit(now_ms) {

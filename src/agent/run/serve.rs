@@ -118,7 +118,7 @@ impl Agent {
     }
 
     /// The operator, the parts that it reads, and the two that its clients may change.
-    fn parts(&mut self, now_ms: u64) -> (&mut Operator, Source<'_>, &mut Configs, &mut Host) {
+    pub(super) fn parts(&mut self, now_ms: u64) -> (&mut Operator, Source<'_>, &mut Configs, &mut Host) {
         let source = Source {
             now_ms,
             node: &self.node,

@@ -15,7 +15,7 @@ use crate::cluster::lockspaces::{LockspaceStatus, WaitingFor};
 use crate::cluster::policy::{flapping, outage, plan};
 use crate::cluster::requests::{Departure, NeedsReboot, RequestRefused};
 use crate::cluster::rules::{configs, departure, disk_changes, flags, incarnation, proof, prospects, quorum};
-use crate::cluster::services::{Overview, ServiceRefused, Supervised, glue as services};
+use crate::cluster::services::{Evidence, Overview, ServiceRefused, Supervised, glue as services};
 use crate::cluster::status::{DiskRole, Status, snapshot};
 use crate::disk::NodeFlags;
 use crate::wire::{EvictionRequest, Message};
@@ -225,6 +225,22 @@ impl Node {
     /// be outdated.
     pub fn service_overview(&self) -> Option<Overview<'_>> {
         services::overview(&self.cx, &self.services)
+    }
+
+    /// The input of a `Probation`.
+    pub fn evidence(&self, now_ms: u64) -> Evidence<'_> {
+        let Node { cx, state, .. } = self;
+        let hears_all = |view: &View| {
+            view.members.is_subset(state.peers.reachable()) && prospects::silent(state, view.members).is_empty()
+        };
+        let works = state.member.is_active() && quorum::is_quorate(cx, state);
+        Evidence {
+            now_ms,
+            active: cx.config,
+            staged: state.configs.staged().map(|next| (self.staged_config(), &next.services[..])),
+            overview: self.service_overview(),
+            is_calm: works && state.member.joined(cx).is_some_and(hears_all),
+        }
     }
 
     /// The members whose reports do not reach this node, although the coordinator hears them.

@@ -5,6 +5,7 @@ use core::fmt::{self, Display, Formatter};
 use super::rhcs::{RhcsQuery, TypedName};
 use super::typed::Query;
 use crate::base::ConfigStamp;
+use crate::config::Revision;
 use crate::ui::request::{DiskName, NodeName, ServiceCommand};
 
 /// One line from a client. All but `Console` are answered with an `api::Reply`, whose value is named here, if any.
@@ -53,14 +54,15 @@ pub enum SocketQuery<'a> {
     ConfigStore,
     /// Has the active configuration this `blob::fingerprint`?
     ConfigEquals(u64),
-    /// A piece of a new configuration: its offset, and its bytes as hex digits.
-    ConfigPut(usize, &'a str),
-    /// The new configuration is complete: would this node accept it? Nothing is staged.
+    /// Would this node accept the attached configuration from a peer? Nothing changes.
     ConfigExamine,
-    /// The new configuration is complete: `Failed` if it would leave a running service down. Nothing is staged.
+    /// `Failed` if the attached configuration would leave a running service down. Otherwise the text may warn that the
+    /// change could not be taken back. Nothing changes.
     ConfigLoss,
-    /// The new configuration is complete: stage it. These nodes are off, as `change::removes_only` takes them.
-    ConfigApply(&'a str),
+    /// Change to the attached configuration.
+    ConfigPropose(Terms<'a>),
+    /// How far has this change come? A `reply::Fate`, unless the agent does not remember.
+    ConfigFate(Revision),
     /// This version is installed. `Waiting` if the agent is of another one.
     Installed(&'a str),
     /// The operating system can run services.
@@ -69,6 +71,53 @@ pub enum SocketQuery<'a> {
     SystemDown,
     /// What `quorate cluster test` needs: a `reply::TestFacts`.
     TestFacts,
+}
+
+/// The terms of a change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Terms<'a> {
+    /// It is refused unless this configuration is active.
+    pub base: Option<Revision>,
+    /// It is refused if any other change than this one is pending.
+    pub replaces: Option<ConfigStamp>,
+    /// It may leave a running service down, and is not taken back.
+    pub force: bool,
+    /// These nodes are off, as `change::removes_only` takes them.
+    pub is_off: &'a str,
+}
+
+impl<'a> Terms<'a> {
+    fn parse(text: &'a str) -> Option<Terms<'a>> {
+        let mut words = text.splitn(4, ' ');
+        let base = match words.next()? {
+            "-" => None,
+            revision => Some(revision.parse().ok()?),
+        };
+        let replaces = match words.next()? {
+            "-" => None,
+            pending => Some(stamp(pending, '-')?),
+        };
+        Some(Terms { base, replaces, force: words.next()?.parse().ok()?, is_off: words.next().unwrap_or_default() })
+    }
+}
+
+impl Display for Terms<'_> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self.base {
+            Some(base) => write!(f, "{base} ")?,
+            None => f.write_str("- ")?,
+        }
+        match self.replaces {
+            Some(ConfigStamp { version, digest }) => write!(f, "{version}-{digest:08x} ")?,
+            None => f.write_str("- ")?,
+        }
+        write!(f, "{} {}", self.force, self.is_off)
+    }
+}
+
+fn stamp(text: &str, separator: char) -> Option<ConfigStamp> {
+    let (version, digest) = text.split_once(separator)?;
+    Some(ConfigStamp { version: version.parse().ok()?, digest: u32::from_str_radix(digest, 16).ok()? })
 }
 
 /// A state that `quorate wait` waits for.
@@ -123,15 +172,16 @@ impl<'a> SocketQuery<'a> {
             "test facts" => SocketQuery::TestFacts,
             "system up" => SocketQuery::SystemUp,
             "system down" => SocketQuery::SystemDown,
-            "config apply" => SocketQuery::ConfigApply(""),
             _ => {
                 if let Some(request) = line.strip_prefix("may ") {
                     match Query::parse(request) {
                         Query::Do(request) => SocketQuery::Console(Query::May(request)),
                         _ => return None,
                     }
-                } else if let Some(is_off) = line.strip_prefix("config apply-without ") {
-                    SocketQuery::ConfigApply(is_off)
+                } else if let Some(terms) = line.strip_prefix("config propose ") {
+                    SocketQuery::ConfigPropose(Terms::parse(terms)?)
+                } else if let Some(revision) = line.strip_prefix("config fate ") {
+                    SocketQuery::ConfigFate(revision.parse().ok()?)
                 } else if let Some(command) = line.strip_prefix("progress ") {
                     SocketQuery::Progress(service_command(command)?)
                 } else if let Some(arguments) = line.strip_prefix("dlm_tool ") {
@@ -163,13 +213,8 @@ impl<'a> SocketQuery<'a> {
                     SocketQuery::EventsSince(number.parse().ok()?)
                 } else if let Some(fingerprint) = line.strip_prefix("config equals ") {
                     SocketQuery::ConfigEquals(fingerprint.parse().ok()?)
-                } else if let Some(asked) = line.strip_prefix("config status ") {
-                    let (version, digest) = asked.split_once(' ')?;
-                    let (version, digest) = (version.parse().ok()?, u32::from_str_radix(digest, 16).ok()?);
-                    SocketQuery::IsActive(ConfigStamp { version, digest })
                 } else {
-                    let (offset, hex) = line.strip_prefix("config put ")?.split_once(' ')?;
-                    SocketQuery::ConfigPut(offset.parse().ok()?, hex)
+                    SocketQuery::IsActive(stamp(line.strip_prefix("config status ")?, ' ')?)
                 }
             }
         })
@@ -179,10 +224,10 @@ impl<'a> SocketQuery<'a> {
     pub fn changes(&self) -> bool {
         match self {
             SocketQuery::Console(Query::Do(_) | Query::May(_)) | SocketQuery::Verdict(_) => true,
-            SocketQuery::Forced(_) | SocketQuery::ConfigPut(..) | SocketQuery::ConfigApply(_) => true,
+            SocketQuery::Forced(_) | SocketQuery::ConfigPropose(_) => true,
             SocketQuery::ConfigStore | SocketQuery::ConfigExamine | SocketQuery::ConfigLoss => true,
-            // This query is a step of `config apply`, and the answer depends on the secret keys.
-            SocketQuery::ConfigEquals(_) => true,
+            // These queries are steps of `config apply`, and the answers depend on the secret keys.
+            SocketQuery::ConfigEquals(_) | SocketQuery::ConfigFate(_) => true,
             // The answer has a key.
             SocketQuery::TestFacts => true,
             SocketQuery::Installed(_) | SocketQuery::SystemUp | SocketQuery::SystemDown => true,
@@ -230,9 +275,8 @@ impl Display for SocketQuery<'_> {
             SocketQuery::EventsSince(number) => write!(f, "events since {number}"),
             SocketQuery::IsActive(config) => write!(f, "config status {} {:08x}", config.version, config.digest),
             SocketQuery::ConfigEquals(fingerprint) => write!(f, "config equals {fingerprint}"),
-            SocketQuery::ConfigPut(offset, hex) => write!(f, "config put {offset} {hex}"),
-            SocketQuery::ConfigApply("") => f.write_str("config apply"),
-            SocketQuery::ConfigApply(is_off) => write!(f, "config apply-without {is_off}"),
+            SocketQuery::ConfigPropose(terms) => write!(f, "config propose {terms}"),
+            SocketQuery::ConfigFate(revision) => write!(f, "config fate {revision}"),
             SocketQuery::Installed(version) => write!(f, "installed {version}"),
             SocketQuery::TestFacts => f.write_str("test facts"),
             SocketQuery::SystemUp => f.write_str("system up"),
@@ -279,17 +323,18 @@ mod tests {
         "logout",
     ];
     /// Modifying queries other than operator requests.
-    const CHANGE: [&str; 12] = [
+    const CHANGE: [&str; 13] = [
         "test facts",
         "installed 1.0.0",
         "system up",
         "system down",
-        "config apply",
+        "config propose - - false ",
+        "config propose 7-00000000000000ab 8-5a5a0001 true n3,n4",
         "config store",
         "config examine",
         "config loss",
         "config equals 7",
-        "config put 0 00",
+        "config fate 7-00000000000000ab",
         "forced register /dev/sda",
         "may leave",
     ];
@@ -317,7 +362,7 @@ mod tests {
             "dlm_tool plocks",
             "dlm_tool ls -n",
             "config status 7",
-            "config put 0",
+            "config propose 7 - true",
             "fenced 3",
             "may mount it",
             "may status",

@@ -8,6 +8,7 @@ use super::super::snapshot::Snapshot;
 use super::super::wrap::Wrap;
 use super::{document, ids};
 use crate::base::{ConfigStamp, NodeId, NodeSet};
+use crate::cluster::services::{Cause, Setback};
 use crate::config::Revision;
 
 /// Whether a staged configuration is waiting to come into force.
@@ -28,10 +29,31 @@ fn coordinator_without_a_disk(snapshot: &Snapshot<'_>) -> Option<NodeId> {
     status.view?.0.coordinator().filter(|node| impaired.contains(*node))
 }
 
+/// Why a change is taken back. Has no full stop.
+impl fmt::Display for WithNames<'_, Setback> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let WithNames(snapshot, Setback { service, cause }) = *self;
+        write!(f, "service {} ", WithNames(snapshot, service))?;
+        match cause {
+            Cause::Stuck(node) => write!(f, "could not be stopped on {}", snapshot.name(node)),
+            Cause::Failed(node, failure) => {
+                write!(f, "failed on {}: {}", snapshot.name(node), WithNames(snapshot, (service, failure)))
+            }
+            Cause::Late => f.write_str("has used up the time limits of its stop and its start"),
+        }
+    }
+}
+
 /// Writes the human-readable form.
 pub fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     let status = snapshot.status;
     writeln!(out, "Configuration {} is active here.", status.config)?;
+    if snapshot.agent.config.is_on_probation {
+        writeln!(out, "It is taken back if a service that ran before it fails to run.")?;
+    }
+    if let Some((version, why)) = snapshot.agent.config.taken_back {
+        writeln!(out, "It has restored the old services, because after configuration {version} {why}.")?;
+    }
     if snapshot.agent.cluster.previous_key.is_some() {
         match snapshot.agent.old_key {
             NodeSet::EMPTY => writeln!(out, "The previous cluster secret is accepted too; no node uses it any more.")?,
@@ -63,8 +85,8 @@ pub fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     if !status.rivals_of_staged().is_empty() {
         writeln!(
             Wrap::new(out, 0),
-            "Another configuration of version {} is ready on {}, and the two block each other. Apply the correct \
-             configuration again, so that it gets a higher version.",
+            "Another configuration of version {} is ready on {}. One of the two gives way. If that does not \
+             happen, apply the correct configuration again, so that it gets a higher version.",
             staged.version,
             WithNames(snapshot, status.rivals_of_staged())
         )?;
@@ -98,6 +120,14 @@ pub(super) fn json(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
         let Snapshot { status, agent, .. } = snapshot;
         json.text("revision", Revision { version: status.config.version, fingerprint: agent.config.fingerprint })?;
         json.flag("restart_due", snapshot.agent.config.has_old_settings)?;
+        json.flag("on_probation", agent.config.is_on_probation)?;
+        match agent.config.taken_back {
+            Some((version, why)) => json.object("taken_back", |json| {
+                json.number("version", version)?;
+                json.text("why", why)
+            })?,
+            None => json.null("taken_back")?,
+        }
         json.flag("previous_key", snapshot.agent.cluster.previous_key.is_some())?;
         json.list("old_key", |list| ids(snapshot.agent.old_key, list))?;
         match snapshot.agent.refused_config {

@@ -146,6 +146,7 @@ impl Display for WithNames<'_, AgentEvent> {
             AgentEvent::Requested(request) => write!(f, "An operator requested `{request}`."),
             AgentEvent::Stayed(why) => write!(f, "This node stays in the cluster: {}", WithNames(self.0, why)),
             AgentEvent::Applied(config) => write!(f, "An operator requested `config apply` of configuration {config}."),
+            AgentEvent::TakingBack(version, why) => write!(f, "Taking configuration {version} back: {why}."),
             AgentEvent::Mismatch(node, why) => write!(f, "ALARM: {}.", WithNames(self.0, (node, why))),
             AgentEvent::OutputLine(service, line) => write!(f, "Service {}: {line}", WithNames(self.0, service)),
             AgentEvent::ExampleKey => {

@@ -3,6 +3,7 @@
 mod access;
 pub mod apply;
 mod boot;
+mod changes;
 mod early;
 mod firewall;
 mod first_process;

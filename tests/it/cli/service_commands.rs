@@ -205,7 +205,7 @@ fn a_drain_or_a_change_whose_stop_fails_is_taken_back() {
         change(&mut web);
         assert!(next.services.push(&web));
         let line = format!("config apply --yes {}", operator.0.write_config("next", &next));
-        operator.types(&line, 1, "web could not be stopped, so all services run with their old configuration");
+        operator.types(&line, 1, "web could not be stopped on my-vm1. All services run with their old configuration");
         operator.types("wait --service web --fail-early", 0, "Service web is running on my-vm1.").finds_it_on(&[1]);
     }
 }
@@ -228,6 +228,7 @@ fn a_change_that_removes_a_stopped_service_is_not_taken_back() {
     next.services = Services::NONE;
     assert!(next.services.push(&changed));
     let line = format!("config apply --yes {}", operator.0.write_config("next", &next));
+    operator.types(&format!("{line} --dry-run"), 0, "cannot be taken back, because it removes old");
     operator.types(&line, 1, "not all services run as configured").types("config status", 0, "Configuration 2 ");
 }
 

@@ -1,6 +1,6 @@
 //! Transfers of configurations between agents, from an operator, and from the quorum disk.
 
-use super::super::transfer::{ASK_AGAIN_MS, OPERATOR_MS, REFUSED_MS};
+use super::super::transfer::{ASK_AGAIN_MS, REFUSED_MS};
 use super::*;
 use crate::base::trace::Ring;
 use crate::base::{Incarnation, NodeSet, Nonce, Term, ViewId};
@@ -9,6 +9,12 @@ use crate::config::build::Loopback;
 use crate::disk::NodeFlags;
 use crate::wire::message::{CONFIG_CHUNK_BYTES, Heartbeat};
 use crate::wire::{Keys, Message};
+
+const NOW_MS: u64 = 1_000;
+
+fn plain(cluster: &Cluster) -> Proposal<'_> {
+    Proposal { cluster, base: None, replaces: None, is_off: "60", force: false }
+}
 
 fn id(node: u8) -> NodeId {
     NodeId::new(node).unwrap()
@@ -53,15 +59,14 @@ impl Host {
         Host { node: booted(number, settings), configs: Box::new(Configs::new(&running)), running, keys, received: 0 }
     }
 
-    /// Uploads a configuration as an operator would through the local socket.
+    fn propose(&mut self, proposal: &Proposal<'_>) -> Result<Option<Settings>, Refusal> {
+        self.configs.propose(0, proposal, &self.node, &self.running)
+    }
+
+    /// Applies a configuration as an operator would who has seen the pending one.
     fn operator(&mut self, next: &Cluster) -> Result<ConfigStamp, Refusal> {
-        let mut blob = Blob::new();
-        encode(next, &mut blob)?;
-        for (number, chunk) in blob.chunks(100).enumerate() {
-            let hex: String = chunk.iter().map(|byte| format!("{byte:02x}")).collect();
-            self.configs.put(0, number * 100, &hex)?;
-        }
-        let settings = self.configs.apply(&self.node, &self.running, "")?;
+        let proposal = Proposal { replaces: Some(self.configs.next_stamp()), ..plain(next) };
+        let settings = self.propose(&proposal)?.unwrap();
         self.node.step(0, Event::Config(&settings), &mut Actions::new(), &mut Ring::new());
         Ok(self.node.staged_config())
     }
@@ -138,14 +143,14 @@ fn behind_and_ahead() -> (Host, Host, ConfigStamp) {
     let (mut behind, mut ahead) = (Host::new(1, cluster(1, 60)), Host::new(2, cluster(1, 60)));
     let staged = ahead.operator(&next).unwrap();
     assert_eq!(staged, stamp(&next));
-    behind.receive(OPERATOR_MS, 2, stamp(&cluster(1, 60)), staged);
+    behind.receive(NOW_MS, 2, stamp(&cluster(1, 60)), staged);
     (behind, ahead, staged)
 }
 
 #[test]
 fn a_configuration_is_sent_in_chunks_without_its_key() {
     let (mut behind, mut ahead, staged) = behind_and_ahead();
-    let (mut chunks, mut now_ms) = (Vec::new(), OPERATOR_MS);
+    let (mut chunks, mut now_ms) = (Vec::new(), NOW_MS);
     let taken = loop {
         let (to, config, offset) = behind.asks(now_ms).unwrap();
         assert_eq!((to, config, usize::from(offset)), (2, staged, chunks.len() * CONFIG_CHUNK_BYTES));
@@ -207,17 +212,17 @@ fn only_the_running_configuration_is_sent() {
     let first = stamp(&ahead.running);
     assert!(!ahead.gives(1, first).is_empty(), "nodes with an older image may need it");
     let other = booted(2, Settings::from_cluster(&cluster(3, 60)));
-    assert!(ahead.configs.in_use(&other).is_none(), "another configuration is active");
+    assert!(ahead.configs.in_use(&other, &ahead.running).is_none(), "another configuration is active");
     ahead.node = booted(2, Settings::from_cluster(&next()));
-    assert_eq!(ahead.configs.in_use(&ahead.node), Some(&next()));
-    assert!(ahead.configs.in_use(&ahead.node).is_none() && ahead.configs.next().is_none());
+    assert_eq!(ahead.configs.in_use(&ahead.node, &ahead.running), Some(&next()));
+    assert!(ahead.configs.in_use(&ahead.node, &ahead.running).is_none() && ahead.configs.next().is_none());
     assert!(ahead.gives(1, first).is_empty() && !ahead.gives(1, staged).is_empty());
 }
 
 #[test]
 fn a_newer_offer_restarts_the_transfer() {
     let (mut behind, mut ahead, staged) = behind_and_ahead();
-    let (now_ms, first) = (OPERATOR_MS, stamp(&behind.running));
+    let (now_ms, first) = (NOW_MS, stamp(&behind.running));
     let Message::ConfigChunk { total, bytes, .. } = ahead.gives(1, staged)[0] else { panic!("no piece") };
     let later = ConfigStamp { version: 3, digest: 0 };
     assert_eq!(behind.asks(now_ms), Some((2, staged, 0)));
@@ -254,15 +259,16 @@ fn copies_on_the_quorum_disk_must_match_the_wanted_stamp() {
     assert!(!behind.configs.may_try(0, other) && behind.configs.may_try(0, named));
     assert!(behind.finds(named, &covered(&second, [7; 32], named)).is_some());
     // That node is already negotiating another operator's version 2.
-    assert!(ahead.finds(named, &covered(&second, [7; 32], named)).is_none());
-    assert_eq!(ahead.configs.next(), Some(&next()));
+    let wins = named.digest < stamp(&next()).digest;
+    assert_eq!(ahead.finds(named, &covered(&second, [7; 32], named)).is_some(), wins);
+    assert_eq!(ahead.configs.next(), Some(&if wins { second } else { next() }));
 }
 
 /// A blob that does not match its stamp is refused, and not requested again immediately.
 #[test]
 fn a_configuration_with_a_wrong_stamp_is_refused_for_a_while() {
     let (mut behind, mut ahead, staged) = behind_and_ahead();
-    let now_ms = OPERATOR_MS;
+    let now_ms = NOW_MS;
     let mut last = false;
     while !last {
         let (_, config, offset) = behind.asks(now_ms).unwrap();
@@ -283,7 +289,7 @@ fn a_configuration_with_a_wrong_stamp_is_refused_for_a_while() {
 #[test]
 fn an_endless_transfer_is_refused_for_a_while() {
     let (mut behind, _, staged) = behind_and_ahead();
-    let now_ms = OPERATOR_MS;
+    let now_ms = NOW_MS;
     let mut asked = 0;
     while let Some((_, config, offset)) = behind.asks(now_ms) {
         asked += 1;
@@ -302,43 +308,39 @@ fn an_endless_transfer_is_refused_for_a_while() {
 }
 
 #[test]
-fn chunks_from_an_operator_take_precedence() {
-    let (mut behind, _, staged) = behind_and_ahead();
-    let now_ms = OPERATOR_MS;
-    assert!(behind.asks(now_ms).is_some());
-    behind.configs.put(now_ms, 0, "0011").unwrap();
-    assert_eq!(behind.asks(now_ms + OPERATOR_MS - 1), None);
-    for (offset, hex, why) in [
-        (3, "22", "another transfer"),
-        (2, "2", "hex digits"),
-        (2, "xx", "hex digits"),
-        (2, "+f", "hex digits"),
-        (2, "é", "hex digits"),
-    ] {
-        let refused = behind.configs.put(now_ms, offset, hex).unwrap_err();
-        assert!(refused.contains(why), "{hex}: {refused}");
-    }
-    behind.configs.put(now_ms, 2, "22").unwrap();
-    assert_eq!(behind.configs.incoming[..], [0, 0x11, 0x22]);
-    let whole = "00".repeat(BLOB_BYTES_MAX - 3);
-    behind.configs.put(now_ms, 3, &whole).unwrap();
-    assert!(behind.configs.put(now_ms, BLOB_BYTES_MAX, "00").unwrap_err().contains("too large"));
-    // The transfer from the peer restarts.
-    assert_eq!(behind.asks(now_ms + OPERATOR_MS), Some((2, staged, 0)));
+fn a_trial_or_a_refusal_does_not_disturb_a_transfer() {
+    let (mut behind, mut ahead, staged) = behind_and_ahead();
+    assert_eq!(behind.asks(NOW_MS), Some((2, staged, 0)));
+    assert!(behind.frame(NOW_MS, 2, &ahead.gives(1, staged)[0]).0.is_none());
+    assert!(behind.configs.examine(&cluster(3, 60), &behind.node, &behind.running).is_ok());
+    let refused = behind.propose(&plain(&Cluster { name: "b".try_into().unwrap(), ..cluster(3, 60) })).unwrap_err();
+    assert!(refused.contains("a running cluster cannot change this"), "{refused:?}");
+    assert!(behind.configs.next().is_none());
+    assert_eq!(behind.asks(NOW_MS), Some((2, staged, CONFIG_CHUNK_BYTES as u16)));
 }
 
 #[test]
-fn a_complete_file_replaces_a_pending_transfer() {
+fn a_change_undoes_no_other_unasked() {
     let (mut behind, mut ahead, staged) = behind_and_ahead();
-    let (chunk, mut blob) = (ahead.gives(1, staged)[0], Blob::new());
-    for fits in [false, true] {
-        assert_eq!(behind.asks(OPERATOR_MS), Some((2, staged, 0)));
-        assert!(behind.frame(OPERATOR_MS, 2, &chunk).0.is_none());
-        let name = if fits { "a" } else { "b" }.try_into().unwrap();
-        encode(&Cluster { name, ..cluster(2, 59) }, &mut blob).unwrap();
-        behind.configs.put_whole(&blob);
-        let applied = behind.configs.apply(&behind.node, &behind.running, "60");
-        assert_eq!(applied.map_err(|why| why.contains("a running cluster cannot change this")).is_ok(), fits);
+    let (later, active) = (cluster(3, 60), behind.configs.revision());
+    let stale = Revision { fingerprint: !active.fingerprint, ..active };
+    assert!(
+        behind.propose(&Proposal { base: Some(stale), ..plain(&later) }).unwrap_err().contains("builds on revision")
+    );
+    assert!(behind.propose(&Proposal { base: Some(active), ..plain(&later) }).unwrap().is_some());
+    for replaces in [None, Some(ConfigStamp { digest: !staged.digest, ..staged })] {
+        assert!(ahead.propose(&Proposal { replaces, ..plain(&later) }).unwrap_err().contains("is being agreed on"));
+        assert_eq!(ahead.configs.next(), Some(&next()));
+    }
+    assert_eq!(ahead.propose(&plain(&next())), Ok(None), "the same change is no rival");
+}
+
+#[test]
+fn of_two_staged_changes_with_one_version_the_lower_digest_is_fetched() {
+    let (_, mut ahead, staged) = behind_and_ahead();
+    for (digest, is_fetched) in [(staged.digest + 1, false), (staged.digest, false), (staged.digest - 1, true)] {
+        ahead.receive(NOW_MS, 1, stamp(&cluster(1, 60)), ConfigStamp { digest, ..staged });
+        assert_eq!(ahead.asks(NOW_MS).is_some(), is_fetched);
     }
 }
 
@@ -350,5 +352,5 @@ fn a_staged_version_can_only_be_replaced_by_a_higher_one() {
         assert!(refused.contains("version 2 is already being agreed on"), "{refused}");
     }
     assert_eq!(ahead.operator(&cluster(3, 60)).map(|staged| staged.version), Ok(3));
-    assert!(ahead.configs.in_use(&ahead.node).is_none(), "no view has it");
+    assert!(ahead.configs.in_use(&ahead.node, &ahead.running).is_none(), "no view has it");
 }
