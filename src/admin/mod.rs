@@ -1,4 +1,4 @@
-//! L5: the logic of an administrator's operations. It knows no command line, and speaks only through a [`voice::Voice`].
+//! L5: an administrator's operations. They know no command line, and speak only through a [`voice::Voice`].
 //!
 //! Each part uses only those before it: `voice`, `wait`, `text`, `machines`, `prepare`, `change`, `run`, `operations`.
 

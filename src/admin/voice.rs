@@ -1,7 +1,7 @@
 //! How an operation talks to whoever has started it. A process has one voice, as it has one logger.
 
 use std::fmt::{Display, Write as _};
-use std::sync::OnceLock;
+use std::sync::{Mutex, PoisonError};
 
 use crate::api::{Exit, Failure};
 use crate::ui::wrap::Wrap;
@@ -13,16 +13,24 @@ pub trait Voice: Sync {
     /// Shows a text that is no part of the result.
     fn put_error(&self, text: &str);
     /// Whether somebody is there to answer.
-    fn can_ask(&self) -> bool;
+    fn can_ask(&self) -> bool {
+        false
+    }
     /// The trimmed answer. It is empty after an error.
-    fn ask(&self, question: &str) -> String;
+    fn ask(&self, _question: &str) -> String {
+        String::new()
+    }
     /// An answer that nobody may see. `None` if nobody is there.
-    fn ask_password(&self, question: &str) -> Option<String>;
+    fn ask_password(&self, _question: &str) -> Option<String> {
+        None
+    }
     /// Fails unless the operator agrees to what was just described.
-    fn confirm(&self) -> Result<(), Failure>;
+    fn confirm(&self) -> Result<(), Failure> {
+        Err((Exit::Usage, "no terminal to confirm on; use --yes".into()))
+    }
 }
 
-static VOICE: OnceLock<&dyn Voice> = OnceLock::new();
+static VOICE: Mutex<&dyn Voice> = Mutex::new(&Mute);
 
 /// The voice of a program that uses the operations as a library.
 struct Mute;
@@ -31,32 +39,16 @@ impl Voice for Mute {
     fn put(&self, _: &str) {}
 
     fn put_error(&self, _: &str) {}
-
-    fn can_ask(&self) -> bool {
-        false
-    }
-
-    fn ask(&self, _: &str) -> String {
-        String::new()
-    }
-
-    fn ask_password(&self, _: &str) -> Option<String> {
-        None
-    }
-
-    fn confirm(&self) -> Result<(), Failure> {
-        Err((Exit::Usage, "nobody can confirm this".into()))
-    }
 }
 
-/// Chooses the voice of this process. The first choice stays.
+/// Chooses the voice of this process.
 pub fn set(voice: &'static dyn Voice) {
-    _ = VOICE.set(voice);
+    *VOICE.lock().unwrap_or_else(PoisonError::into_inner) = voice;
 }
 
 /// The voice of this process.
 pub fn get() -> &'static dyn Voice {
-    VOICE.get().copied().unwrap_or(&Mute)
+    *VOICE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Shows a paragraph of the result.

@@ -7,8 +7,10 @@ use argh::{ArgsInfo, FromArgs};
 
 use super::disk::check_disk::initiator;
 use super::disk::pr;
-use super::term::finish;
+use super::term::{finish, put_raw};
 use super::{cluster_test, fstab, ports};
+use crate::admin::change::base::Base;
+use crate::admin::change::texts::Parcel;
 use crate::api::report::{Nodes, Services};
 use crate::api::{Client, Exit, Failure, socket};
 use crate::base::ClusterId;
@@ -38,7 +40,8 @@ pub struct ChildCommand {
     /// DIRECTORY OPTIONS, which prints the options, for the helpers of mount(8); `guard-devices` DIRECTORY, which
     /// serves the agent; `guard-new-devices`, for udev; `unprotect-mount-points` and `lift-guards`, for the package's
     /// removal; `forget-mounts`, and `own-keys` or `clear-keys` DEVICE CLUSTER-ID, for the end of a node or a
-    /// cluster; or `initiator` and `ports`, which get their commands from `check-disk` and `setup`
+    /// cluster; `get-config`, `store-config` and `install-config`, which pass a configuration between nodes; or
+    /// `initiator` and `ports`, which get their commands from `check-disk` and `setup`
     #[argh(positional, greedy)]
     pub args: Vec<String>,
 }
@@ -93,6 +96,12 @@ impl ChildCommand {
                 return exit_of("guard the new devices", client::announce_devices(&socket::path(socket::NAME)));
             }
             ["lift-guards"] => return exit_of("make the devices of services writable again", lift_guards()),
+            ["get-config"] => {
+                let printed = Base::of_this_machine(None).map(|base| put_raw(base.parcel().to_json()));
+                return finish("quorate", printed.map(|()| Exit::Ok));
+            }
+            ["store-config"] => return with_parcel(Parcel::store),
+            ["install-config"] => return with_parcel(Parcel::install),
             ["ports", ref arguments @ ..] => return ports::serve(arguments),
             ["has-no-keys", device] => return pr::has_no_keys(device.as_ref()),
             [task @ ("own-keys" | "clear-keys"), device, cluster] if let Ok(id) = cluster.parse() => {
@@ -112,6 +121,12 @@ impl ChildCommand {
 
 fn exit_of(task: &str, result: io::Result<()>) -> Exit {
     finish("quorate", result.map(|()| Exit::Ok).map_err(|error| (Exit::No, format!("cannot {task}: {error}"))))
+}
+
+/// Runs a task on the configuration in standard input.
+fn with_parcel(task: fn(&Parcel) -> Result<(), Failure>) -> Exit {
+    let input = io::read_to_string(io::stdin()).map_err(|error| (Exit::No, format!("standard input: {error}")));
+    finish("quorate", input.and_then(|json| task(&Parcel::from_json(&json)?)).map(|()| Exit::Ok))
 }
 
 fn lift_guards() -> io::Result<()> {

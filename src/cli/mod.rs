@@ -38,6 +38,9 @@ use std::process::ExitCode;
 
 use argh::FromArgs;
 
+use crate::admin::text::file::STANDARD_INPUT;
+use crate::admin::text::source::SOURCE;
+use crate::admin::voice;
 use crate::api::Exit;
 use crate::base::nearest::nearest;
 use crate::ui::options::AgentCommand;
@@ -73,7 +76,7 @@ fn commands() -> impl Iterator<Item = &'static str> {
 
 /// Parses the command line and runs the command. `agent` runs the agent, which is a layer above this one.
 pub fn main(agent: impl FnOnce(AgentCommand) -> ExitCode) -> ExitCode {
-    crate::admin::voice::set(&term::Terminal);
+    voice::set(&term::Terminal);
     let code = run(agent);
     let Some(error) = term::lost_output() else { return code };
     eprintln!("quorate: cannot write to standard output: {error}");
@@ -191,8 +194,7 @@ pub fn parse(args: &[&str]) -> Result<Command, argh::EarlyExit> {
     // `config new` is the part of `setup` that writes the file.
     if let ["config", "new", rest @ ..] = &args[..] {
         let has_output = rest.iter().any(|word| ["-o", "--output"].contains(word));
-        args = [if has_output { &["setup"][..] } else { &["setup", "-o", crate::admin::text::source::SOURCE] }, rest]
-            .concat();
+        args = [if has_output { &["setup"][..] } else { &["setup", "-o", SOURCE] }, rest].concat();
     }
     let line = args.join(" ");
     let (first, _) = words::split_as_old(&line);
@@ -209,6 +211,8 @@ pub fn parse(args: &[&str]) -> Result<Command, argh::EarlyExit> {
                 (_, "-h") => "--help",
                 (_, "json") if Topic::from_name(first).is_some() => "--json",
                 ("leave", "now") => "--now",
+                // argh takes it for an option.
+                ("config", "-") => STANDARD_INPUT,
                 ("events", "follow") => "--follow",
                 (_, word) => word,
             };

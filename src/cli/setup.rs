@@ -121,6 +121,7 @@ impl From<SetupCommand> for Wishes {
             dry_run: command.dry_run,
             yes: command.yes,
             json: command.json,
+            ..Wishes::default()
         }
     }
 }

@@ -1,21 +1,19 @@
 //! A change through the agent of this machine alone: `quorate config apply` without ssh.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use super::apply::Offer;
-use super::version;
+use super::base::{self, ANSWER_WITHIN};
+use super::version::{self, Claim, Standing};
+use super::{format, running, texts};
 use crate::admin::text::file::{self, Loaded};
 use crate::admin::text::load::{load_and_warn, warn_of_mistakes};
 use crate::admin::voice::{self, remark, say};
-use crate::api::report::ConfigStatus;
+use crate::api::report::{ConfigStatus, Status};
 use crate::api::{Client, Exit, Failure, socket};
 use crate::base::ConfigStamp;
 use crate::config::{Cluster, Revision};
 use crate::ui::messages::Count;
-
-/// One slow answer on a busy machine must not end a change.
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 
 /// Whether `quorate setup` has made this machine a node.
 pub fn is_made_by_setup() -> bool {
@@ -59,67 +57,109 @@ impl Apply {
     /// Has the agent examine the file, without staging it.
     pub fn examine(&self, loaded: &Loaded) -> Result<(), Failure> {
         let status = self.agent().report()?;
-        let Some(version) = version::count(self.agent(), &self.file, loaded)? else { return Ok(()) };
-        let cluster = Cluster { version, ..(*loaded.cluster).clone() };
+        let Some(cluster) = self.next(loaded, &status)? else { return Ok(()) };
         self.offer(&cluster, &file::encode(&self.file, &cluster)?, &status).examine()
     }
 
     pub fn run(&self) -> Result<Exit, Failure> {
-        let (path, agent) = (&self.file, self.agent());
-        self.leave_to_setup()?;
-        let mut loaded = load_and_warn(path)?;
-        let status: ConfigStatus = agent.report()?;
-        let written = loaded.cluster.version;
-        let Some(counted) = version::count(agent, path, &loaded)? else {
-            say("No differences from the running configuration.");
-            if written != status.active.version && !version::is_missing(&loaded) {
-                say(format_args!("Before you make an image of this file, write version = {}.", status.active.version));
-            }
-            return if self.dry_run {
-                Ok(Exit::Ok)
-            } else {
-                self.offer(&loaded.cluster, &[], &status).confirm_active()
-            };
-        };
-        loaded.cluster.version = counted;
-        let cluster = &loaded.cluster;
-        let blob = file::encode(path, cluster)?;
+        let path = &self.file;
+        let loaded = load_and_warn(path)?;
+        let status = base::await_quiet(self.agent())?;
+        let Some(cluster) = self.next(&loaded, &status)? else { return self.confirm_active(&loaded, &status) };
+        let blob = file::encode(path, &cluster)?;
         let votes = Count(cluster.expected_votes() as usize, "vote");
         let nodes = Count(cluster.nodes.len(), "node");
         say(format_args!("{}: version {}, {nodes}, {votes} expected", path.display(), cluster.version));
         warn_of_mistakes(path, &loaded);
-        let offer = self.offer(cluster, &blob, &status);
+        if let Some(pending) = status.staged {
+            remark(format_args!("Version {} is pending. This change takes its place.", pending.version));
+        }
+        let offer = self.offer(&cluster, &blob, &status);
         let review = offer.review(self.dry_run)?;
         if self.dry_run {
+            // This is the proposer's part of the examination by all members.
+            if self.running_only {
+                offer.examine()?;
+            }
             return Ok(Exit::Ok);
         }
         if !self.yes {
             say("The running cluster switches to this configuration, and no node restarts.");
             voice::get().confirm()?;
         }
+        let Some(text) = &loaded.text else { return offer.apply(review) };
+        let numbered = format::record(&version::set(text, cluster.version), &cluster);
+        let revision = Revision::of(cluster.version, &blob);
+        // A later setup needs its secrets and comments. A full root disk must not prevent an urgent change, though.
+        let is_stored = self.is_node_of_setup() && texts::store(revision, &numbered).is_ok();
         let result = offer.apply(review);
-        if let Some(text) = &loaded.text
-            && !matches!(result, Err((Exit::Config, _)))
-            && let Ok(ConfigStatus { active, .. }) = agent.report()
-            && active.version >= counted
-            && active.version != written
-            && let Err((_, why)) = version::write_back(path, text, active.version)
+        if is_stored && matches!(result, Err((Exit::Config, _))) {
+            texts::forget(revision);
+        }
+        if let Some(version) = self.settled_version(&result, &blob, cluster.version)
+            && let Err((_, why)) = version::write_back(path, text, &version::set(&numbered, version))
         {
-            remark(format_args!("{why}. Write version = {} into it.", active.version));
+            remark(format_args!("{why}. Write version = {version} into it."));
         }
         result
     }
 
-    /// Refuses a change that would bypass setup, which also prepares each machine and its next boot.
-    fn leave_to_setup(&self) -> Result<(), Failure> {
-        let is_other_agent =
-            self.socket.as_deref().is_some_and(|name| socket::path(name) != socket::path(socket::NAME));
-        if self.running_only || self.dry_run || is_other_agent || !is_made_by_setup() {
-            return Ok(());
+    /// The configuration that the agent is to take. `None` if it has these settings already.
+    fn next(&self, loaded: &Loaded, status: &ConfigStatus) -> Result<Option<Box<Cluster>>, Failure> {
+        let (agent, active) = (self.agent(), status.active.version);
+        let refuse = |why: String| (Exit::Config, format!("{}: {why}", self.file.display()));
+        if let (Some(named), Some(revision)) = (self.base, &status.revision)
+            && named.to_string() != *revision
+        {
+            return Err(refuse(format!("it builds on revision {named}, but another change has made that {revision}")));
         }
-        let why = "This cluster was created by `quorate setup`. Make the change in /etc/quorate/cluster.toml, and run \
-                   `quorate setup`. In an emergency without ssh, --running-only changes the running cluster, but not \
-                   what its nodes boot with";
-        Err((Exit::Config, why.into()))
+        let mut next = loaded.cluster.clone();
+        let claim = match (&loaded.text, self.base) {
+            (Some(_), Some(base)) => Claim::BuildsOn(base.version),
+            (Some(text), None) if self.file.is_file() || !version::is_in(text) => Claim::of(text, next.version),
+            _ => Claim::Fixed(next.version),
+        };
+        if let Ok(running) = running::fetch(agent, Some(&next)) {
+            let nodes = agent.report().ok();
+            let sentence = match claim {
+                Claim::Fixed(_) => format::admit(&running, &next, nodes.as_ref(), &self.is_off),
+                _ => format::choose(&running, &mut next, nodes.as_ref(), &self.is_off),
+            };
+            sentence.map_err(refuse)?.iter().for_each(say);
+        }
+        let as_active = file::encode(&self.file, &Cluster { version: active, ..(*next).clone() })?;
+        let standing = Standing {
+            active,
+            highest: status.highest_version(),
+            is_contested: status.staged.is_some(),
+            is_running: agent.report::<Status>()?.gate_open.is_some(),
+        };
+        let counted = standing.count(claim, base::is_active(agent, &as_active)?);
+        next.version = counted.map_err(|why| refuse(format!("cluster.version: {why}")))?;
+        Ok((next.version != active).then_some(next))
+    }
+
+    fn confirm_active(&self, loaded: &Loaded, status: &ConfigStatus) -> Result<Exit, Failure> {
+        say("No differences from the running configuration.");
+        if loaded.cluster.version != status.active.version && !version::is_missing(loaded) {
+            say(format_args!("Before you make an image of this file, write version = {}.", status.active.version));
+        }
+        if self.dry_run { Ok(Exit::Ok) } else { self.offer(&loaded.cluster, &[], status).confirm_active() }
+    }
+
+    /// The version that the file of a change builds on afterwards. With the number of another's change, it would undo
+    /// that change unasked.
+    fn settled_version(&self, result: &Result<Exit, Failure>, blob: &[u8], own: u32) -> Option<u32> {
+        if *result == Ok(Exit::Ok) || base::is_active(self.agent(), blob).ok()? {
+            return Some(own);
+        }
+        let status: ConfigStatus = self.agent().report().ok()?;
+        status.taken_back.filter(|failed| failed.version == own).map(|_| status.active.version)
+    }
+
+    /// Whether the agent is that of a machine which setup has prepared.
+    pub fn is_node_of_setup(&self) -> bool {
+        let is_other = |name: &str| socket::path(name) != socket::path(socket::NAME);
+        is_made_by_setup() && !self.socket.as_deref().is_some_and(is_other)
     }
 }

@@ -2,6 +2,7 @@
 
 use toml_edit::DocumentMut;
 
+use crate::admin::text::file::hex;
 use crate::api::reply::KeyIds;
 use crate::api::{Client, Exit, Failure};
 use crate::base::Key;
@@ -24,7 +25,7 @@ pub fn fetch(agent: Client<'_>, next: Option<&Cluster>) -> Result<Box<Cluster>, 
     let known = next.map(keys_of).unwrap_or_default();
     let key = |id: u32| {
         let key = known.into_iter().flatten().find(|key| Key::new(key).id() == id);
-        key.map_or(format!("{id:08x}").repeat(8), |key| key.map(|byte| format!("{byte:02x}")).concat())
+        key.map_or(format!("{id:08x}").repeat(8), |key| hex(&key))
     };
     let any = Password { iterations: *ITERATIONS.start(), salt: [0; SALT_BYTES], hash: [1; 32] };
     let password = next.and_then(|next| next.console.login.as_ref()).map_or(&any, |login| &login.password);

@@ -18,6 +18,8 @@ pub(crate) struct Hosts {
     pub surveys: Vec<Survey>,
     /// The complaints about machines that have accepted a login, and then failed. Those are not off.
     pub hanging: Vec<String>,
+    /// The logins of the nodes that `add_nodes` has tried.
+    tried: Vec<String>,
     visit: Visit,
     locks: Vec<Lock>,
 }
@@ -55,7 +57,8 @@ impl Hosts {
                 || host.parse().is_ok_and(|ip| own.address(ip).is_some())
         };
         let others: Vec<String> = given.iter().filter(|host| !is_own(host)).cloned().collect();
-        let mut hosts = Hosts { links: vec![local], surveys: vec![own], hanging: Vec::new(), visit, locks };
+        let mut hosts =
+            Hosts { links: vec![local], surveys: vec![own], hanging: Vec::new(), tried: Vec::new(), visit, locks };
         hosts.add(&others).into_iter().for_each(|why| plan.refuse(why.into()));
         Ok(hosts)
     }
@@ -63,7 +66,8 @@ impl Hosts {
     /// Surveys the remaining nodes of a configuration. Returns the sentences about those that do not answer.
     pub fn add_nodes(&mut self, given: &[String], cluster: &Cluster, source: &Source, plan: &mut Plan) -> Vec<String> {
         let mut hosts: Vec<String> = self.missing(cluster).into_iter().map(|node| login(source, node)).collect();
-        hosts.retain(|host| !given.contains(host));
+        hosts.retain(|host| !given.contains(host) && !self.tried.contains(host));
+        self.tried.extend(hosts.iter().cloned());
         let mut absent = Vec::new();
         for failure in self.add(&hosts) {
             match failure {

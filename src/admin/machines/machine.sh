@@ -152,7 +152,8 @@ grep -o '/dev/[A-Za-z0-9_./:@+-]*' /etc/quorate/cluster.toml | while read -r pat
 	[ ! -L "$path" ] || fact "link $path $(readlink -f "$path")"
 done
 fact "source $(sha256sum </etc/quorate/cluster.toml)"
-sed -n 's/^ *version *= *\([0-9]*\).*/source-version \1/p' /etc/quorate/cluster.toml
+sha256sum /etc/quorate/texts/*.toml | sed 's|^\([^ ]*\) .*/\(.*\)\.toml$|text \2 \1|'
+sed 's/^/dropped-secret /' /etc/quorate/dropped-secrets
 fact "config $(od -An -v -tx1 /etc/quorate/config | tr -d ' \n')"
 for file in /etc/fstab /etc/quorate/config /etc/quorate/cluster.toml; do
 	[ ! -e $file ] || cat $file >/dev/null || fact "unreadable $file"

@@ -33,8 +33,12 @@ pub enum Action {
     Send(String),
     /// They get the text of the configuration on standard input.
     SendSource,
-    /// They get the text that this machine keeps, which may lack the version.
-    SendOwnSource,
+    /// They get the configuration in both forms, for `quorate child store-config` and `install-config`.
+    SendParcel,
+    /// They get the compiled configuration. From this step up to `Propose`, the runner tidies up after a failure.
+    Examine,
+    /// The command gets the compiled configuration, and proposes it.
+    Propose,
     /// `check-disk` runs on this disk within this process, which has the connection.
     CheckDisk {
         /// Its `wwid:` name.
@@ -89,6 +93,10 @@ pub struct Plan {
     pub steps: Vec<Step>,
     /// A sentence for each thing that the steps interrupt.
     pub downtime: Vec<String>,
+    /// The steps that undo the preparations for a change which the cluster refuses.
+    pub undo: Vec<Step>,
+    /// Only a stopped cluster can make the change.
+    pub needs_outage: bool,
 }
 
 impl Plan {

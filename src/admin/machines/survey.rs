@@ -111,6 +111,11 @@ impl Survey {
         serde_json::from_str(self.one("agent")).ok()
     }
 
+    /// The nodes as the running agent sees them.
+    pub(crate) fn nodes(&self) -> Option<Nodes> {
+        serde_json::from_str(self.one("nodes")).ok()
+    }
+
     pub(crate) fn addresses(&self) -> Vec<Address<'_>> {
         fn parse(line: &str) -> Option<Address<'_>> {
             let [address, interface, mac, kind] = fields(line);

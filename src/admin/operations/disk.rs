@@ -25,14 +25,13 @@ const SCAN: &str = "for host in /sys/class/scsi_host/*; do\n\
 /// `quorate disk add`.
 pub fn add(options: Options<'_>, disk: Option<&str>, service: Option<&str>) -> Result<String, Stop> {
     let mut session = Session::open(options, &[], (SCAN, ""))?;
-    let written = session.written()?;
-    if let Some(name) = service.filter(|name| !written.services.iter().any(|it| it.name == *name)) {
+    let cluster = session.cluster.clone();
+    if let Some(name) = service.filter(|name| !cluster.services.iter().any(|it| it.name == *name)) {
         return Err(format!("There is no service {name}. `quorate service list` shows the services.").into());
     }
     let device = choose(disk, &session.hosts.surveys, &session.cluster)?;
-    session.refuse_other_changes(&|written, installed| disregard_disk(written, installed, &device))?;
-    let known = written.disks().find(|(_, disk)| same_lun(&disk.device, &device)).map(|(index, _)| index);
-    let name = DiskName(known.or(free_index(&written)).ok_or("The cluster has 64 data disks already.".to_owned())?);
+    let known = cluster.disks().find(|(_, disk)| same_lun(&disk.device, &device)).map(|(index, _)| index);
+    let name = DiskName(known.or(free_index(&cluster)).ok_or("The cluster has 64 data disks already.".to_owned())?);
     if known.is_none() {
         examine(&mut session, &device)?;
         let table = json!({ "id": name.0 + 1, "device": device });
@@ -90,25 +89,6 @@ fn free_index(cluster: &Cluster) -> Option<usize> {
     (next..DATA_DISKS_MAX).chain(0..next).find(|index| cluster.device(*index).is_none())
 }
 
-/// Leaves a disk out of both configurations. An edit may write the ids of the others out.
-fn disregard_disk(written: &mut Cluster, installed: &mut Cluster, device: &str) {
-    let index = written.disks().chain(installed.disks()).find(|(_, disk)| disk.device == device).map(|it| it.0);
-    for cluster in [&mut *written, &mut *installed] {
-        let ids: Vec<usize> = cluster.disks().map(|(index, _)| index + 1).collect();
-        cluster.data.iter_mut().zip(ids).for_each(|(disk, id)| disk.id = id.try_into().ok());
-        cluster.data.retain(|disk| disk.device != device);
-    }
-    let without_it = |mut service: Service| {
-        if let (Some(disks), Some(index)) = (&mut service.disks, index) {
-            disks.set(index, false);
-        }
-        service
-    };
-    if written.services.iter().map(without_it).eq(installed.services.iter().map(without_it)) {
-        written.services.clone_from(&installed.services);
-    }
-}
-
 /// Refuses a disk that is not shared, or that somebody else uses.
 fn examine(session: &mut Session, device: &str) -> Result<(), Stop> {
     if session.cluster.devices().any(|own| same_lun(own, device)) {
@@ -163,13 +143,11 @@ pub fn remove(options: Options<'_>, disk: &str) -> Result<String, Stop> {
         return Err(format!("{} is not a data disk. `quorate disk list` shows their names.", disk).into());
     }
     let device = found.and_then(|index| cluster.device(index)).unwrap_or_default();
-    session.refuse_other_changes(&|written, installed| disregard_disk(written, installed, device))?;
     if let Some(index) = found {
         session.hosts.learn(&|machine| uses_of(&machine.paths_to(device).join(" ")), &mut session.plan);
         session.review()?;
         check_unneeded(&session.hosts.surveys, &cluster, index)?;
-        let written = session.written()?;
-        session.source.edit(&|tables| delete_disk(tables, &written, device));
+        session.source.edit(&|tables| delete_disk(tables, &cluster, device));
     }
     session.converge(Wishes::default());
     session.carry_out()?;
@@ -222,10 +200,10 @@ fn is_needed(machine: &Survey, cluster: &Cluster, group: &str) -> bool {
 }
 
 /// Deletes the table of a disk, and its name from the services. The other disks keep their ids.
-fn delete_disk(tables: &mut Value, written: &Cluster, device: &str) {
+fn delete_disk(tables: &mut Value, cluster: &Cluster, device: &str) {
     if let Some(disks) = tables["data"].as_array_mut() {
         let after = disks.iter().position(|table| table["device"] == device).map_or(usize::MAX, |at| at + 1);
-        if let Some((table, (index, _))) = disks.iter_mut().zip(written.disks()).nth(after) {
+        if let Some((table, (index, _))) = disks.iter_mut().zip(cluster.disks()).nth(after) {
             table["id"] = (index + 1).into();
         }
         disks.retain(|table| table["device"] != device);

@@ -32,7 +32,7 @@ pub(crate) fn settings() -> String {
     format!("[ ! -e {file} ] || sed -i '\\|^{USE_LVMLOCKD}$|d' {file}\n{}", include_str!("forget.sh"))
 }
 
-/// The command that deletes the file, which has the cluster's secret, and the drafts of interrupted writes.
+/// The command that deletes the texts, which have the cluster's secret, and the drafts of interrupted writes.
 pub(crate) fn source() -> String {
-    format!("rm -f /etc/quorate/*.new /etc/quorate/draft-*.toml {SOURCE}~ {SOURCE}; sync")
+    format!("cd /etc/quorate; rm -rf texts dropped-secrets *.new draft-*.toml {SOURCE}~ {SOURCE}; sync")
 }

@@ -4,6 +4,7 @@
 //! does. So a command that was interrupted is simply repeated. Those that change the configuration edit its text in
 //! memory, and leave the plan to setup.
 
+pub(crate) mod apply;
 pub(crate) mod cluster;
 pub(crate) mod disk;
 pub(crate) mod forget;

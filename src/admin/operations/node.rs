@@ -4,7 +4,7 @@ use super::forget;
 use super::quiesce::{self, Quiesce};
 use super::session::{Options, Session, Stop, find_node};
 use crate::admin::machines::step::{Action, Plan, Step};
-use crate::admin::machines::survey::{Survey, node_of};
+use crate::admin::machines::survey::Survey;
 use crate::admin::prepare::wishes::Wishes;
 use crate::api::Exit;
 use crate::config::{Cluster, Node};
@@ -15,11 +15,6 @@ pub fn add(options: Options<'_>, hosts: &[String], remount: bool, package: Optio
         return Err(Stop::Failure((Exit::Usage, "Name the machine: `quorate node add node3`.".into())));
     }
     let mut session = Session::open(options, hosts, ("", quiesce::FACTS))?;
-    let named: Vec<&Survey> = session.hosts.surveys.iter().filter(|it| hosts.contains(&it.host)).collect();
-    session.refuse_other_changes(&|written, installed| {
-        let ids: Vec<_> = named.iter().filter_map(|machine| Some(node_of(written, machine)?.id)).collect();
-        disregard_nodes(written, installed, &|node| ids.contains(&node.id));
-    })?;
     let (named, package) = (hosts.to_vec(), package.map(String::from));
     session.converge(Wishes { hosts: named, package, remount, ..Wishes::default() });
     if session.plan.steps.iter().any(|step| step.action == Action::Restart) {
@@ -31,17 +26,6 @@ pub fn add(options: Options<'_>, hosts: &[String], remount: bool, package: Optio
     Ok(format!("The cluster has {}. `quorate status` shows its state.", hosts.join(", ")))
 }
 
-/// Leaves these nodes out of both configurations, and with them the votes, which follow the number of nodes.
-fn disregard_nodes(written: &mut Cluster, installed: &mut Cluster, is_concerned: &dyn Fn(&Node) -> bool) {
-    for cluster in [written, installed] {
-        cluster.nodes.retain(|node| !is_concerned(node));
-        cluster.qdisk.iter_mut().for_each(|qdisk| qdisk.votes = 0);
-        if let [last] = &mut cluster.nodes[..] {
-            last.votes = 0;
-        }
-    }
-}
-
 /// `quorate node remove`.
 pub fn remove(options: Options<'_>, node: &str) -> Result<String, Stop> {
     let mut session = Session::open(options, &[], ("", quiesce::FACTS))?;
@@ -50,9 +34,6 @@ pub fn remove(options: Options<'_>, node: &str) -> Result<String, Stop> {
         Err(is_unknown) => return finish_removal(session).map(|()| is_unknown),
     };
     check_removal(&session.cluster, &node)?;
-    session.refuse_other_changes(&|written, installed| {
-        disregard_nodes(written, installed, &|other| other.id == node.id);
-    })?;
     session.source.edit(&|tables| delete_node(tables, &session.cluster, &node));
     session.off.retain(|off| node.name != **off);
     let setup = Wishes { is_off: vec![node.name.to_string()], ..Wishes::default() };
@@ -72,7 +53,6 @@ pub fn remove(options: Options<'_>, node: &str) -> Result<String, Stop> {
 
 /// An interrupted run may have left other nodes with the old configuration.
 fn finish_removal(mut session: Session) -> Result<(), Stop> {
-    session.refuse_other_changes(&|_, _| {})?;
     session.converge(Wishes::default());
     session.carry_out()
 }

@@ -1,31 +1,37 @@
 //! From surveys and choices to problems and steps, without any I/O. A step is planned only where the survey shows
 //! that its result is missing, so a second run continues the first.
 
-use crate::admin::change::numbering;
-use crate::admin::machines::remote::quote;
+use crate::admin::change::draft::Draft;
+use crate::admin::change::plan::Change;
 use crate::admin::machines::step::{Action, Format, Plan};
-use crate::admin::machines::survey::{Survey, digest, names, node_of};
+use crate::admin::machines::survey::{Survey, names, node_of};
 use crate::admin::prepare::checks::{self, VERSION, has_other_key};
 use crate::admin::prepare::choices::{self, Ask, Choices};
 use crate::admin::prepare::disk_tests::{self, DiskTests};
-use crate::admin::prepare::goal::{Goal, Origin};
+use crate::admin::prepare::goal::Goal;
 use crate::admin::prepare::joiners::Joiners;
 use crate::admin::prepare::storage::Storage;
-use crate::admin::prepare::system::{self, append};
+use crate::admin::prepare::system;
 use crate::admin::prepare::volumes::{self, GFS2_OPTIONS};
 use crate::admin::prepare::wishes::{Start, Wishes};
 use crate::admin::prepare::{amend, dlm_guard, multipath, outages};
-use crate::admin::text::source::{SOURCE, Source};
-use crate::cluster::Settings;
-use crate::cluster::votes::{expected, quorum, votes_of};
+use crate::admin::text::source::SOURCE;
+use crate::config::Cluster;
 use crate::config::check::secret_key;
 use crate::config::mount::uses_dlm;
-use crate::config::{Cluster, change};
 use crate::disk::Expect;
 use crate::drv::mount::fstab::Line;
 
 /// The package that `repack.sh` builds.
 const REPACKED: &str = "/run/quorate-copy.deb";
+
+/// The starting point of a configuration.
+pub enum Origin {
+    /// An existing text.
+    File(Draft),
+    /// Fresh keys for a new cluster and its quorum disk.
+    Keys([String; 2]),
+}
 
 /// Decides on the configuration, and adds problems and steps to `plan`. The first machine is this one.
 pub fn decide(options: &Wishes, machines: &[Survey], origin: &Origin, ask: Ask<'_>, plan: &mut Plan) -> Goal {
@@ -40,12 +46,12 @@ pub fn decide(options: &Wishes, machines: &[Survey], origin: &Origin, ask: Ask<'
             if let Some(disk) = choices.data.first() {
                 disk_tests::add_known_settings(&machines[0], disk, &mut source);
             }
-            Goal { source, choices, is_new: true, ..Goal::default() }
+            Goal { cluster: source.cluster().ok(), source, choices, is_new: true, ..Goal::default() }
         }
-        Origin::File(text) => amended(options, machines, Source(text.clone()), plan),
+        Origin::File(draft) => amended(options, machines, draft, plan),
     };
     goal.is_off.clone_from(&options.is_off);
-    let cluster = goal.source.cluster();
+    let cluster = goal.cluster.clone().map_or_else(|| goal.source.cluster(), Ok);
     for (index, network) in goal.choices.networks().enumerate() {
         let address = |machine| match cluster.as_ref().ok().and_then(|cluster| node_of(cluster, machine)) {
             Some(node) if !goal.is_new => machine.address(node.addresses[index].ip),
@@ -69,41 +75,40 @@ pub fn decide(options: &Wishes, machines: &[Survey], origin: &Origin, ask: Ask<'
     }
     match cluster {
         // An invalid configuration is then only a consequence.
-        _ if plan.is_refused() => plan.steps.clear(),
-        Err(why) => plan.refuse(why),
-        Ok(cluster) => {
-            if options.output.is_none() {
-                let own_source = goal.own_source.as_ref();
-                let source = &goal.source;
-                Planner { options, machines, cluster: &cluster, source, own_source, storage }.plan(ask, plan);
-            }
-            goal.cluster = Some(cluster);
+        _ if plan.is_refused() => {
+            plan.steps.clear();
+            goal.cluster = None;
         }
+        Err(why) => plan.refuse(why),
+        Ok(_) if options.output.is_some() => {}
+        Ok(cluster) => match Change::new(machines, &goal, &cluster) {
+            Ok(change) => {
+                Planner { options, machines, cluster: &cluster, goal: &goal, change, storage }.plan(ask, plan)
+            }
+            Err(why) => plan.refuse(why),
+        },
     }
     goal
 }
 
-fn amended(options: &Wishes, machines: &[Survey], mut source: Source, plan: &mut Plan) -> Goal {
+fn amended(options: &Wishes, machines: &[Survey], draft: &Draft, plan: &mut Plan) -> Goal {
+    let mut source = draft.source(machines, plan);
     amend::disk_names(machines, &mut source, plan);
     let Ok(cluster) = source.cluster() else { return Goal { source, ..Goal::default() } };
-    secret_key(&cluster).unwrap_or_else(|why| plan.refuse(format!("{SOURCE}: {why}.")));
+    secret_key(&cluster).unwrap_or_else(|why| plan.refuse(format!("{}: {why}.", draft.name)));
     checks::ownership(machines, Some(&cluster), plan);
     let choices = amend::choices(options, &machines[0], &cluster, &mut source, plan);
     amend::nodes(options, machines, &cluster, &mut source, plan);
-    let own_source = numbering::count(machines, &mut source, plan);
-    Goal { source, own_source, choices, ..Goal::default() }
+    Goal { choices, ..draft.count(source, machines, &options.is_off, plan) }
 }
 
 fn lacks_fstab_line(choices: &Choices, machine: &Survey) -> bool {
     choices.gfs2.as_ref().is_some_and(|directory| machine.about("fstab", directory).is_empty())
 }
 
-/// The command that writes the file from standard input, unless the machine has this text.
-fn save(machine: &Survey, source: &Source) -> Option<String> {
-    let command =
-        "cd /etc/quorate; (umask 077; cat >cluster.new)\nsync cluster.new; mv -b cluster.new cluster.toml; sync .";
-    (!machine.one("source").starts_with(&digest(&source.0))).then(|| command.into())
-}
+/// Writes the file from standard input.
+const SAVE: &str =
+    "cd /etc/quorate; (umask 077; cat >cluster.new)\nsync cluster.new; mv -b cluster.new cluster.toml; sync .";
 
 /// Tells whether a machine needs something.
 type Needs<'a> = &'a dyn Fn(&Survey) -> bool;
@@ -112,17 +117,16 @@ struct Planner<'a> {
     options: &'a Wishes,
     machines: &'a [Survey],
     cluster: &'a Cluster,
-    source: &'a Source,
-    own_source: Option<&'a Source>,
+    goal: &'a Goal,
+    change: Change<'a>,
     storage: Storage<'a>,
 }
 
 impl Planner<'_> {
     /// Puts all other steps around those for the disks, which `plan` has already.
     ///
-    /// The file is saved before any disk is written, so that a second run has the same keys. It is compiled only after
-    /// that, so that no reboot starts an agent on unformatted disks. A running cluster gets the file on all nodes
-    /// before any agent takes it: it may have a new secret, and this machine may die.
+    /// A new file is saved before any disk is written, so that a second run has the same keys. It is installed only
+    /// after that, so that no reboot starts an agent on unformatted disks.
     fn plan(&self, ask: Ask<'_>, plan: &mut Plan) {
         let disk_steps = std::mem::take(&mut plan.steps);
         let writes = |format| disk_steps.iter().any(|step| step.action == Action::Format(format));
@@ -133,19 +137,17 @@ impl Planner<'_> {
         self.joiners().check(plan);
         self.joiners().prepare(plan);
         multipath::make_maps(self.machines, self.cluster, plan);
-        let (machines, source, is_dry_run) = (self.machines, self.source, self.options.dry_run);
+        let (machines, source, is_dry_run) = (self.machines, &self.goal.source, self.options.dry_run);
         DiskTests { machines, source, ask, is_dry_run }.plan(self.cluster, plan);
         self.joiners().add_journals(self.cluster, self.options.remount, plan);
         system::adapt(self.machines, self.cluster, plan);
-        let is_running = self.machines.iter().any(|machine| machine.has("member"));
-        let saves_first = !disk_steps.is_empty() || !is_running;
-        if saves_first {
-            self.routine(plan, |plan| self.save_here(plan));
+        if self.goal.is_new {
+            plan.on(0, &format!("Write {SOURCE}"), Action::SendSource, SAVE.into());
         }
         plan.steps.extend(disk_steps);
         self.show_group(plan);
         self.routine(plan, |plan| {
-            plan.on_each(self.machines, "Allow the resources of services", Action::Run, &|machine| self.allow(machine));
+            self.change.allow(plan);
             outages::keep_online(self.machines, self.cluster, plan);
             if self.has_cluster_file_system() {
                 outages::wait_for_storage(self.machines, self.cluster, plan);
@@ -153,21 +155,8 @@ impl Planner<'_> {
             if self.may_use_dlm() {
                 dlm_guard::plan(self.machines, self.cluster, plan);
             }
-            self.examine(plan);
-            if !saves_first {
-                self.save_here(plan);
-            }
-            // A machine gets the secret only once the cluster has taken that machine.
-            let is_new = |machine: &Survey| is_running && machine.config.is_empty();
-            self.copy("Copy the configuration", &|machine| !is_new(machine), plan);
-            self.apply(plan);
-            self.copy("Copy the configuration to the new nodes", &is_new, plan);
-            for (text, late) in [("Build the initramfs", false), ("Prepare the start by systemd", true)] {
-                let action = if self.own_source.is_some() { Action::SendSource } else { Action::Run };
-                plan.on_each(self.machines, text, action, &|machine| {
-                    self.initramfs(machine).filter(|_| system::starts_late(machine) == late)
-                });
-            }
+            self.change.propose(self.options, plan);
+            self.change.install(&|_| true, plan);
         });
         self.joiners().copy_lines(plan);
         self.prepare_mount(plan);
@@ -176,18 +165,6 @@ impl Planner<'_> {
             Start::Reboot => self.reboot(plan),
             Start::Later => {}
         }
-    }
-
-    fn save_here(&self, plan: &mut Plan) {
-        plan.on_each(&self.machines[..1], &format!("Write {SOURCE}"), Action::SendOwnSource, &|own| {
-            save(own, self.own_source.unwrap_or(self.source))
-        });
-    }
-
-    fn copy(&self, text: &str, is_due: Needs<'_>, plan: &mut Plan) {
-        plan.on_each(self.machines, text, Action::SendSource, &|machine| {
-            if machine.host.is_empty() || !is_due(machine) { None } else { save(machine, self.source) }
-        });
     }
 
     fn joiners(&self) -> Joiners<'_> {
@@ -300,94 +277,8 @@ impl Planner<'_> {
         });
     }
 
-    fn allow(&self, machine: &Survey) -> Option<String> {
-        let mut command = String::new();
-        for service in self.cluster.services.iter() {
-            for line in service.to_approve().filter_map(|kind| Some(format!("{} {}", kind.as_str(), kind.approval()?)))
-            {
-                if !machine.all("allowed").contains(&line.as_str()) {
-                    command += &append(&line, "/etc/quorate/allowed");
-                }
-            }
-        }
-        (!command.is_empty()).then_some(command)
-    }
-
     fn runs_older(&self, machine: &Survey) -> bool {
         machine.running().is_some_and(|running| running.active.version < self.cluster.version)
-    }
-
-    fn is_behind(&self, machine: &Survey) -> bool {
-        machine.has("member") && self.runs_older(machine)
-    }
-
-    /// A change that one member refuses would stay pending on the others, and in their files.
-    fn examine(&self, plan: &mut Plan) {
-        let applies = self.machines.iter().find(|machine| self.is_behind(machine));
-        plan.on_each(self.machines, "Let each member examine the change", Action::SendSource, &|machine| {
-            let ask = |words: &str| format!("printf '%s\\n' \"$text\" | quorate config {words}\n");
-            let mut command = "text=$(cat)\n".to_owned() + &ask("check /dev/stdin --running");
-            if applies.is_some_and(|it| it.host == machine.host) {
-                command += &ask("apply /dev/stdin --dry-run");
-            }
-            (self.is_behind(machine) && node_of(self.cluster, machine).is_some()).then_some(command)
-        });
-    }
-
-    fn apply(&self, plan: &mut Plan) {
-        let Some(at) = self.machines.iter().position(|machine| self.is_behind(machine)) else {
-            // An earlier run has given up waiting. Success must still mean that the disks may be used.
-            return plan.on_each(self.machines, "Wait for the new data disks", Action::Run, &|machine| {
-                machine.has("disk-pending").then(|| "quorate wait --disks --timeout 180".into())
-            });
-        };
-        if let Some(before) = self.machines[at].installed().filter(|before| before.version < self.cluster.version) {
-            let stop = "run `quorate cluster stop` first, and then `quorate setup --start reboot`";
-            let next = Settings::from_cluster(self.cluster);
-            let added = next.nodes.without(Settings::from_cluster(&before).nodes);
-            let allowed = change::allowed_or(&before, self.cluster, self.cluster.nodes[0].id, stop);
-            if let Err(why) = allowed.and_then(|()| change::step(&before, self.cluster)) {
-                plan.refuse(format!("{SOURCE}: {why}."));
-            } else if expected(&next) - votes_of(&next, added) < quorum(&next) {
-                plan.refuse(format!(
-                    "The cluster would have no quorum until the new nodes have joined. Add fewer at a time, or \
-                     {stop} with their names."
-                ));
-            }
-        }
-        let text = format!("Apply version {} to the running cluster", self.cluster.version);
-        let is_off: String = self.options.is_off.iter().map(|node| format!(" --is-off {}", quote(node))).collect();
-        // From a pipe the command takes the version as it is.
-        plan.on(
-            at,
-            &text,
-            Action::SendSource,
-            format!("cat | quorate config apply /dev/stdin --running-only --yes{is_off}"),
-        );
-    }
-
-    fn initramfs(&self, machine: &Survey) -> Option<String> {
-        let mut command = system::settings(machine);
-        if machine.config.is_empty() {
-            for module in machine.all("watchdog").into_iter().filter(|_| !system::leaves_watchdog(machine)) {
-                command += &append(&format!("{module} # watchdog"), "/etc/quorate/modules");
-            }
-            command += "systemctl enable --no-reload quorate.service\n";
-        }
-        let has_new_settings = !command.is_empty();
-        if machine.installed().as_deref() != Some(self.cluster) {
-            if machine.host.is_empty() && self.own_source.is_some() {
-                command += "cat | quorate config compile /dev/stdin -o /etc/quorate/config\n";
-            } else {
-                command += &format!("quorate config compile {SOURCE} -o /etc/quorate/config\n");
-            }
-        }
-        if has_new_settings {
-            // The generator reads /etc/fstab once the machine has a configuration.
-            command += "systemctl daemon-reload\n";
-        }
-        let is_old = !command.is_empty() || machine.has("old-initramfs") || self.allow(machine).is_some();
-        is_old.then(|| command + "/usr/lib/quorate/refresh-initramfs")
     }
 
     fn prepare_mount(&self, plan: &mut Plan) {

@@ -11,11 +11,8 @@ use crate::admin::text::file::new_key;
 /// It takes two changes: with the first the nodes accept both secrets, and with the second only the new one.
 pub fn replace(options: Options<'_>) -> Result<String, Stop> {
     let mut session = Session::open(options, &[], ("", ""))?;
-    session.refuse_other_changes(&|written, installed| {
-        (written.key, written.previous_key) = (installed.key, installed.previous_key);
-    })?;
     let mut installed = session.hosts.surveys.iter().filter_map(|machine| machine.installed());
-    let is_under_way = session.written()?.previous_key.is_some() || installed.any(|it| it.previous_key.is_some());
+    let is_under_way = session.cluster.previous_key.is_some() || installed.any(|it| it.previous_key.is_some());
     // The secret of an unfinished change may be old, and the very one that has leaked. So it is replaced too.
     if is_under_way {
         session.plan.warn("An earlier change of the secret is finished first. Two more changes follow.".into());

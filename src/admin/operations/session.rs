@@ -3,16 +3,20 @@
 use std::fs;
 use std::path::Path;
 
+use super::plan::Origin;
+use crate::admin::change::base::{self, Base};
+use crate::admin::change::draft::Draft;
+use crate::admin::change::texts;
 use crate::admin::machines::hosts::{Hosts, Visit};
 use crate::admin::machines::step::Plan;
 use crate::admin::machines::survey::{Survey, node_of};
 use crate::admin::prepare::checks;
-use crate::admin::prepare::goal::{Goal, Origin};
-use crate::admin::prepare::wishes::Wishes;
+use crate::admin::prepare::goal::Goal;
+use crate::admin::prepare::wishes::{Start, Wishes};
 use crate::admin::run::consent::{Consent, Ending};
 use crate::admin::text::load::load_and_warn;
 use crate::admin::text::source::{SOURCE, Source};
-use crate::api::{Exit, Failure};
+use crate::api::{Client, Exit, Failure};
 use crate::config::device::DiskName;
 use crate::config::{Cluster, Node};
 use crate::ui::disk_changes::find_disk;
@@ -91,14 +95,16 @@ pub(crate) fn refusal_of_missing(name: &str) -> String {
 pub(crate) struct Session {
     pub consent: Consent,
     pub hosts: Hosts,
-    /// The configuration that this machine boots with, or else that of the file.
+    /// The active configuration. If that is unknown, the one that this machine boots with, or else that of the file.
     pub cluster: Box<Cluster>,
-    /// The text of the file.
+    /// Its text, which the command may edit.
     pub source: Source,
     /// The names of the nodes that were not surveyed.
     pub off: Vec<String>,
     pub plan: Plan,
     goal: Goal,
+    /// A failure only keeps the configuration from being changed.
+    base: Result<Option<Base>, Failure>,
 }
 
 impl Session {
@@ -113,37 +119,42 @@ impl Session {
         }
         let (consent, mut plan) = (options.consent, Plan::default());
         consent.report().say("progress", "Examining the nodes.");
-        let mut hosts = Hosts::survey(further, Visit { locks: !consent.dry_run, before, more }, &mut plan)?;
-        let source = Source(fs::read_to_string(SOURCE).map_err(|why| format!("Cannot read {SOURCE}: {why}."))?);
-        let cluster = match hosts.surveys[0].installed() {
-            Some(installed) => installed,
-            None => load_and_warn(Path::new(SOURCE)).map_err(Stop::Failure)?.cluster,
-        };
-        let absent = hosts.add_nodes(further, &cluster, &source, &mut plan);
-        let off = hosts.missing(&cluster).iter().map(|node| node.name.to_string()).collect();
-        let mut session = Session { consent, hosts, cluster, source, off, plan, goal: Goal::default() };
+        // A machine without an agent has nothing to wait for.
+        _ = base::await_quiet(Client::new(None));
+        let hosts = Hosts::survey(further, Visit { locks: !consent.dry_run, before, more }, &mut plan)?;
+        let (cluster, source) = own_knowledge(&hosts.surveys[0])?;
+        let (off, goal) = (Vec::new(), Goal::default());
+        let mut session = Session { consent, hosts, cluster, source, off, plan, goal, base: Ok(None) };
+        let mut absent = session.add_nodes(further);
+        session.find_base();
+        // The cluster may have got nodes while this machine was off.
+        absent.extend(session.add_nodes(further));
+        session.off = session.hosts.missing(&session.cluster).iter().map(|node| node.name.to_string()).collect();
         session.check_nodes(options.is_off, further, absent)?;
         session.review()?;
         Ok(session)
     }
 
+    fn add_nodes(&mut self, further: &[String]) -> Vec<String> {
+        self.hosts.add_nodes(further, &self.cluster, &self.source, &mut self.plan)
+    }
+
+    fn find_base(&mut self) {
+        self.base = Base::of_machines(&self.hosts.surveys, &self.hosts.links, &self.cluster.name, None);
+        if let Ok(Some(base)) = &self.base {
+            self.cluster.clone_from(&base.cluster);
+            self.source = Source(base.text.clone());
+        }
+    }
+
     /// Refuses unless each node has answered or is off, and each machine is the node that it should be.
     fn check_nodes(&mut self, is_off: &[String], further: &[String], absent: Vec<String>) -> Result<(), String> {
-        let Session { hosts, cluster, plan, source, .. } = self;
-        // During a change of the secret, the other nodes may boot with the file's secret already.
-        let mut by_file = Plan::default();
-        checks::ownership(&hosts.surveys, source.cluster().ok().as_deref(), &mut by_file);
-        if by_file.is_refused() {
-            checks::ownership(&hosts.surveys, Some(cluster), plan);
-        }
+        let Session { hosts, cluster, plan, .. } = self;
+        checks::ownership(&hosts.surveys, Some(cluster), plan);
         for machine in hosts.surveys.iter().filter(|machine| !further.contains(&machine.host)) {
             let name = machine.name();
             if node_of(cluster, machine).is_none() {
                 plan.refuse(format!("{name} is not a node of {}. Run the command on a node.", cluster.name));
-            }
-            // This machine would overlook a node that was added while it was off.
-            if machine.installed().is_some_and(|it| it.version > cluster.version && it.nodes != cluster.nodes) {
-                plan.refuse(format!("{name} has a newer list of nodes. Run `quorate setup` there first."));
             }
         }
         for why in &hosts.hanging {
@@ -163,35 +174,29 @@ impl Session {
         Ok(())
     }
 
-    /// The configuration of the file, which may have changes that were not applied.
-    pub fn written(&self) -> Result<Box<Cluster>, Stop> {
-        load_and_warn(Path::new(SOURCE)).map(|loaded| loaded.cluster).map_err(Stop::Failure)
-    }
-
-    /// Refuses a file with other changes than those of this command, which an interrupted run may have left there.
-    /// `disregard` makes the file's configuration and the installed one equal in all that this command changes.
-    pub fn refuse_other_changes(&self, disregard: &dyn Fn(&mut Cluster, &mut Cluster)) -> Result<(), Stop> {
-        let (mut written, mut installed) = (self.written()?, self.cluster.clone());
-        written.version = installed.version;
-        disregard(&mut written, &mut installed);
-        if written == installed {
-            return Ok(());
-        }
-        Err(format!(
-            "{SOURCE} has changes that were not applied. `quorate setup --dry-run` shows them. Apply them with \
-             `quorate setup`, or undo them."
-        )
-        .into())
-    }
-
     /// Lets setup plan the way to `source`. `setup` has the further options.
     pub fn converge(&mut self, setup: Wishes) {
         let is_off = [setup.is_off.clone(), self.off.clone()].concat();
         let Consent { dry_run, yes, json } = self.consent;
-        let setup = Wishes { dry_run, yes, json, is_off, ..setup };
-        self.goal = setup.plan(&self.hosts, &Origin::File(self.source.0.clone()), &mut self.plan);
+        // An agent that an operator has stopped stays so.
+        let start = if setup.hosts.is_empty() { Start::Later } else { Start::Now };
+        let setup = Wishes { dry_run, yes, json, is_off, start, ..setup };
+        let base = match &self.base {
+            Ok(base) => base.clone(),
+            Err((_, why)) => return self.plan.refuse(why.clone()),
+        };
+        let texts = base.as_ref().map(|base| base.text.as_str());
+        let has_edits =
+            fs::read_to_string(SOURCE).is_ok_and(|own| texts.is_some_and(|it| texts::has_edits(&own, &[it])));
+        // Before the first installation the text is that of the file.
+        let file = base.is_none().then(|| fs::read_to_string(SOURCE).unwrap_or_default());
+        let draft = Draft { name: "The configuration".into(), text: self.source.0.clone(), file, base };
+        self.goal = setup.plan(&self.hosts, &Origin::File(draft), &mut self.plan);
         if !self.plan.is_refused() {
-            setup.show_configuration(&self.consent.report(), &self.hosts.surveys[0], &self.goal);
+            setup.show_configuration(&self.consent.report(), &self.goal);
+        }
+        if has_edits && !self.plan.steps.is_empty() {
+            self.plan.warn(format!("{SOURCE} has edits that were not applied. They stay there, and are left out."));
         }
         if !self.off.is_empty() && !self.plan.steps.is_empty() {
             self.plan.warn(format!("Run `quorate setup` again when {} is back.", self.off.join(", ")));
@@ -230,17 +235,27 @@ impl Session {
         if self.goal.source.0.is_empty() {
             self.goal.source = self.source.clone();
         }
-        self.consent.run(&self.plan, &self.hosts, &mut self.goal).map_err(Stop::Ending)
+        self.consent.run(&self.plan, &self.hosts, &mut self.goal).map_err(|(_, words)| Stop::Ending((Exit::No, words)))
     }
 
     /// Begins a further plan of the same command, for which the operator is not asked again.
     pub fn again(&mut self) -> Result<(), Stop> {
         self.hosts.surveys = self.hosts.everything_now("")?;
-        self.source = Source(fs::read_to_string(SOURCE).map_err(|why| format!("Cannot read {SOURCE}: {why}."))?);
-        self.cluster =
-            self.hosts.surveys[0].installed().ok_or("This machine has lost its configuration.".to_owned())?;
+        self.find_base();
         self.plan = Plan::default();
         self.consent.yes = true;
         Ok(())
+    }
+}
+
+/// The configuration by which this machine finds the others.
+fn own_knowledge(own: &Survey) -> Result<(Box<Cluster>, Source), Stop> {
+    if let Ok(base) = Base::of_this_machine(None) {
+        return Ok((base.cluster, Source(base.text)));
+    }
+    let source = Source(fs::read_to_string(SOURCE).map_err(|why| format!("Cannot read {SOURCE}: {why}."))?);
+    match own.installed() {
+        Some(installed) => Ok((installed, source)),
+        None => Ok((load_and_warn(Path::new(SOURCE)).map_err(Stop::Failure)?.cluster, source)),
     }
 }

@@ -6,14 +6,17 @@
 use std::fs;
 use std::path::Path;
 
-use super::plan::decide;
+use super::apply::{Given, is_draft};
+use super::plan::{Origin, decide};
+use crate::admin::change::base::{self, Base};
+use crate::admin::change::draft::Draft;
 use crate::admin::change::preview::preview;
-use crate::admin::change::version;
+use crate::admin::change::{texts, version};
 use crate::admin::machines::hosts::{Hosts, Visit};
 use crate::admin::machines::step::{Action, Plan};
-use crate::admin::machines::survey::{self, Survey};
+use crate::admin::machines::survey;
 use crate::admin::machines::tasks;
-use crate::admin::prepare::goal::{Goal, Origin};
+use crate::admin::prepare::goal::Goal;
 use crate::admin::prepare::wishes::{Start, Wishes};
 use crate::admin::prepare::{choices, joiners, owners, probe, removal};
 use crate::admin::run::consent::{Consent, Ending};
@@ -33,7 +36,8 @@ impl Wishes {
     /// Runs `quorate setup`.
     pub fn run(mut self) -> Exit {
         let mut goal = Goal::default();
-        let result = self.set_up(&mut goal);
+        let result = self.set_up(None, &mut goal);
+        let result = result.map(|(exit, words)| (if exit == Exit::Ok { exit } else { Exit::No }, words));
         self.consent().report().conclude("quorate setup", result, goal.cluster.is_some().then_some(&goal.source))
     }
 
@@ -41,11 +45,11 @@ impl Wishes {
         Consent { dry_run: self.dry_run, yes: self.yes, json: self.json }
     }
 
-    /// Returns the exit code and the last words. An error means that no plan could be made.
-    fn set_up(&mut self, goal: &mut Goal) -> Result<Ending, Failure> {
+    /// Returns the exit code of `config apply`, and the last words. An error means that no plan could be made.
+    pub(crate) fn set_up(&mut self, given: Option<&Given<'_>>, goal: &mut Goal) -> Result<Ending, Failure> {
         self.check_options()?;
         let (report, mut plan) = (self.consent().report(), Plan::default());
-        let (origin, hosts) = self.survey(&mut plan)?;
+        let (origin, hosts) = self.survey(given, &mut plan)?;
         let machines = &hosts.surveys;
         report.machines(machines);
         // A person needs the list before the questions, and a program needs it with the choices.
@@ -56,10 +60,10 @@ impl Wishes {
         if self.json {
             report.candidates(machines, &goal.choices);
         }
-        if let Err(ending) = self.consent().review(&mut plan, &hosts, goal) {
-            return Ok(ending);
+        if let Err((_, words)) = self.consent().review(&mut plan, &hosts, goal) {
+            return Ok((Exit::Config, words));
         }
-        self.show_configuration(&report, &machines[0], goal);
+        self.show_configuration(&report, goal);
         match &self.output {
             Some(_) if self.dry_run => Ok((Exit::Ok, UNCHANGED.into())),
             Some(path) => {
@@ -129,28 +133,10 @@ impl Wishes {
         Ok(())
     }
 
-    fn survey(&mut self, plan: &mut Plan) -> Result<(Origin, Hosts), Failure> {
+    fn survey(&mut self, given: Option<&Given<'_>>, plan: &mut Plan) -> Result<(Origin, Hosts), Failure> {
         let visit = Visit { locks: !self.dry_run, ..Visit::default() };
-        if self.output.is_none() && Path::new(SOURCE).exists() {
-            let Loaded { cluster, warnings, .. } = load_and_warn(Path::new(SOURCE))?;
-            warnings.iter().for_each(|warning| plan.warn(format!("{SOURCE}: {warning}")));
-            let source = Source(fs::read_to_string(SOURCE).map_err(|why| (Exit::Config, format!("{SOURCE}: {why}")))?);
-            let mut hosts = Hosts::survey(&self.hosts, visit, plan).map_err(|why| (Exit::No, why))?;
-            for why in hosts.add_nodes(&self.hosts, &cluster, &source, plan) {
-                // A running cluster can be changed while some nodes are off.
-                if hosts.surveys.iter().any(|machine| machine.has("member")) {
-                    plan.warn(format!("{why} That machine is skipped: run `quorate setup` again when it is back."));
-                } else {
-                    plan.refuse(why);
-                }
-            }
-            // A stale file is refused later. It lacks the nodes that were added since, and removes none.
-            let is_ahead = |machine: &Survey| machine.running().is_some_and(|it| it.active.version > cluster.version);
-            if !(version::is_in(&source.0) && hosts.surveys.iter().any(is_ahead)) {
-                let idle = removal::check(&self.is_off.join(","), &hosts.surveys, &cluster, &source, plan);
-                self.is_off.extend(idle);
-            }
-            return Ok((Origin::File(source.0), hosts));
+        if given.is_some() || (self.output.is_none() && Path::new(SOURCE).exists()) {
+            return self.survey_cluster(given, visit, plan).map(|(draft, hosts)| (Origin::File(draft), hosts));
         }
         if self.hosts.is_empty() && self.consent().asks() {
             let answer = ask("The other machines, as HOST or USER@HOST", "");
@@ -164,15 +150,61 @@ impl Wishes {
         Ok((Origin::Keys([file::new_key(), file::new_key()]), hosts))
     }
 
-    /// Shows the changes to an installed configuration, or in a dry run the whole of a new one.
-    pub(crate) fn show_configuration(&self, report: &Report, own: &Survey, goal: &Goal) {
-        match (own.installed(), &goal.cluster) {
-            (Some(before), Some(after)) if before != *after => {
-                let mut lines = differences(&before, after);
+    /// Surveys the nodes of the given file, or of cluster.toml, and finds the text that they are to have.
+    fn survey_cluster(
+        &mut self,
+        given: Option<&Given<'_>>,
+        visit: Visit,
+        plan: &mut Plan,
+    ) -> Result<(Draft, Hosts), Failure> {
+        let own_file = given.is_none().then(|| load_and_warn(Path::new(SOURCE))).transpose()?;
+        let (path, Loaded { cluster, text, warnings, .. }) = match (given, &own_file) {
+            (Some(given), _) => (given.path, &given.loaded),
+            (None, Some(loaded)) if loaded.text.is_some() => (Path::new(SOURCE), loaded),
+            (None, _) => return Err((Exit::Config, format!("{SOURCE} is compiled. Put its text there."))),
+        };
+        let name = path.display().to_string();
+        own_file.iter().flat_map(|_| warnings).for_each(|warning| plan.warn(format!("{name}: {warning}")));
+        // A machine without an agent has nothing to wait for.
+        _ = base::await_quiet(Client::new(None));
+        let mut hosts = Hosts::survey(&self.hosts, visit, plan).map_err(|why| (Exit::No, why))?;
+        let mut source = Source(text.clone().or(fs::read_to_string(SOURCE).ok()).unwrap_or_default());
+        let mut absent = hosts.add_nodes(&self.hosts, cluster, &source, plan);
+        let base = Base::of_machines(&hosts.surveys, &hosts.links, &cluster.name, text.as_deref())?;
+        source.0 = match (given, &base) {
+            (Some(given), _) => given.text(base.as_ref())?,
+            (None, Some(base)) if is_outdated_copy(&source.0, base) => base.text.clone(),
+            (None, _) => source.0,
+        };
+        let cluster = source.cluster().map_err(|why| (Exit::Config, why))?;
+        absent.extend(hosts.add_nodes(&self.hosts, &cluster, &source, plan));
+        for why in absent {
+            // A running cluster can be changed while some nodes are off.
+            if hosts.surveys.iter().any(|machine| machine.has("member")) {
+                plan.warn(format!("{why} That machine is skipped: run `quorate setup` again when it is back."));
+            } else {
+                plan.refuse(why);
+            }
+        }
+        // A stale file is refused later. It lacks the nodes that were added since, and removes none.
+        let is_current = |base: &&Base| !version::is_in(&source.0) || cluster.version >= base.revision.version;
+        if let Some(base) = base.as_ref().filter(is_current) {
+            let idle = removal::check(&self.is_off.join(","), &base.cluster, &cluster, &source, plan);
+            self.is_off.extend(idle);
+        }
+        let file = text.clone().filter(|_| is_draft(path));
+        Ok((Draft { name, text: source.0, file, base }, hosts))
+    }
+
+    /// Shows the changes to the active configuration, or in a dry run the whole of a new one.
+    pub(crate) fn show_configuration(&self, report: &Report, goal: &Goal) {
+        match (&goal.base, &goal.cluster) {
+            (Some((_, before)), Some(after)) if before != after => {
+                let mut lines = differences(before, after);
                 if let Ok(services) = Client::new(None).report() {
-                    lines.extend(preview(&before, after, &services));
+                    lines.extend(preview(before, after, &services));
                 }
-                report.print(&format!("Changes:\n  {}", lines.join("\n  ")));
+                report.changes(&lines);
             }
             _ if self.dry_run && goal.is_new && !self.json => voice::get().put(&goal.source.without_secrets()),
             _ => {}
@@ -193,6 +225,7 @@ impl Wishes {
         self.consent().obtain()?;
         self.consent().run(plan, hosts, goal)?;
         let next = match self.start {
+            Start::Later if hosts.surveys.iter().all(|it| it.has("agent")) => "`quorate status` shows its state.",
             Start::Later => "Agents that are not running yet start with the next boot, or with `quorate setup`.",
             _ if last.action == Action::Reboot && goal.choices.shared_group().is_some() => {
                 "This machine reboots now. Then `quorate setup` makes the file system, if that is still missing."
@@ -205,6 +238,12 @@ impl Wishes {
         let advice = advice.map_or_default(|advice| format!("\n{advice}"));
         Ok(format!("Cluster {} is set up on {names}.\n{next}{advice}", goal.choices.name))
     }
+}
+
+/// Whether cluster.toml only repeats this machine's installed configuration, as on a node that was off during a change.
+fn is_outdated_copy(draft: &str, base: &Base) -> bool {
+    let is_behind = texts::installed().is_some_and(|(installed, _)| installed.version < base.revision.version);
+    is_behind && version::is_in(draft) && !texts::has_edits(draft, &[])
 }
 
 /// Asks the agents whether they still run with old settings. One that does not answer has a reason in the health.

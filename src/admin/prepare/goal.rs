@@ -1,17 +1,23 @@
 //! The cluster that a command is to bring about.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
 
 use super::choices::Choices;
-use crate::admin::text::source::Source;
-use crate::config::Cluster;
+use crate::admin::text::file;
+use crate::admin::text::source::{SOURCE, Source};
+use crate::config::{Cluster, Revision};
 
-/// The starting point of a configuration.
-pub enum Origin {
-    /// The text of the existing file.
-    File(String),
-    /// Fresh keys for a new cluster and its quorum disk.
-    Keys([String; 2]),
+/// The effect of an installation on the cluster.toml that a change was made from.
+#[derive(Clone, Serialize, Deserialize)]
+pub enum DraftFate {
+    /// It gets this text.
+    Becomes(String),
+    /// It keeps its edits, so that they can be corrected, and builds on the installed version.
+    IsTakenBack,
 }
 
 /// The cluster that the machines are to become.
@@ -19,8 +25,14 @@ pub enum Origin {
 pub struct Goal {
     /// The text of the configuration.
     pub source: Source,
-    /// The text that this machine keeps, if that lacks the version of `source`.
-    pub(crate) own_source: Option<Source>,
+    /// The configuration that it builds on.
+    pub(crate) base: Option<(Revision, Box<Cluster>)>,
+    /// The digest of the cluster.toml that it was made from.
+    pub(crate) draft: Option<(String, DraftFate)>,
+    /// The ids of the secrets that the cluster has replaced.
+    pub(crate) dropped: BTreeSet<u32>,
+    /// After the proposal: the version that a file with this change builds on, unless the change never was active.
+    pub(crate) settled_version: Option<u32>,
     /// The configuration; `None` after a fatal problem.
     pub cluster: Option<Box<Cluster>>,
     pub(crate) choices: Choices,
@@ -29,4 +41,12 @@ pub struct Goal {
     pub(crate) is_new: bool,
     /// The nodes that are off, by the operator's word.
     pub(crate) is_off: Vec<String>,
+}
+
+impl Goal {
+    /// The bytes that every machine gets. Default time limits differ between machines, so none compiles for itself.
+    pub(crate) fn compiled(&self) -> Result<Vec<u8>, String> {
+        let cluster = self.cluster.as_deref().ok_or("There is no valid configuration.")?;
+        file::encode(Path::new(SOURCE), cluster).map_err(|(_, why)| why)
+    }
 }

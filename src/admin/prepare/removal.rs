@@ -27,17 +27,10 @@ enum Visit {
 
 /// Refuses the removal of each node that is not known to be harmless. `is_off` is the operator's list. Returns the
 /// names of the nodes that were found idle.
-pub(crate) fn check(
-    is_off: &str,
-    machines: &[Survey],
-    next: &Cluster,
-    source: &Source,
-    plan: &mut Plan,
-) -> Vec<String> {
+pub(crate) fn check(is_off: &str, before: &Cluster, next: &Cluster, source: &Source, plan: &mut Plan) -> Vec<String> {
     let mut idle = Vec::new();
-    let Some(before) = machines.iter().filter_map(Survey::installed).max_by_key(|it| it.version) else { return idle };
-    for node in change::removed(&before, next) {
-        let visit = visit(node, &before, source).unwrap_or_else(Visit::Unknown);
+    for node in change::removed(before, next) {
+        let visit = visit(node, before, source).unwrap_or_else(Visit::Unknown);
         if let Some(why) = refusal(&node.name, &visit, node.is_in(is_off)) {
             plan.refuse(why);
             continue;

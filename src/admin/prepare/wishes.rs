@@ -1,8 +1,8 @@
 //! The input of the planners.
 
-/// The options of `quorate setup`, whose help explains each.
+/// The options of `quorate setup` and `config apply`, whose help explains each.
 #[derive(Debug, Default, Clone)]
-#[expect(missing_docs, reason = "the help of `quorate setup` has them")]
+#[expect(missing_docs, reason = "the help of these commands has them")]
 pub struct Wishes {
     pub hosts: Vec<String>,
     pub name: Option<String>,
@@ -21,6 +21,8 @@ pub struct Wishes {
     pub remount: bool,
     pub package: Option<String>,
     pub is_off: Vec<String>,
+    pub force: bool,
+    pub timeout_s: Option<u64>,
     pub start: Start,
     pub output: Option<String>,
     pub dry_run: bool,

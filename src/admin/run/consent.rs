@@ -3,7 +3,7 @@
 use super::report::{Report, UNCHANGED};
 use super::{steps, working_directory};
 use crate::admin::machines::hosts::Hosts;
-use crate::admin::machines::step::{Action, Plan, Problem};
+use crate::admin::machines::step::{Action, Plan, Problem, Step};
 use crate::admin::prepare::goal::Goal;
 use crate::admin::voice;
 use crate::api::{Exit, Failure};
@@ -48,7 +48,7 @@ impl Consent {
                 Err(why) => plan.refuse(why),
             }
         }
-        plan.problems.iter().for_each(|problem| self.report().problem(problem));
+        plan.problems.iter().for_each(|problem| self.report().problem_of_plan(problem, plan.needs_outage));
         if plan.is_refused() {
             return Err((Exit::No, format!("{UNCHANGED} Correct this, and run the command again.")));
         }
@@ -66,11 +66,17 @@ impl Consent {
         Ok(())
     }
 
-    /// Runs the steps, up to the first that fails.
-    pub fn run(self, plan: &Plan, hosts: &Hosts, goal: &mut Goal) -> Result<(), Ending> {
-        steps::steps(&plan.steps, hosts, goal, &self.report()).map_err(|text| {
-            self.report().problem(&Problem { fatal: true, text });
-            (Exit::No, "Correct this, and run the command again: it continues where it stopped.".into())
-        })
+    /// Runs the steps, up to the first that fails. The exit code is that of `config apply`.
+    pub(crate) fn run(self, plan: &Plan, hosts: &Hosts, goal: &mut Goal) -> Result<(), Ending> {
+        let Err((at, text)) = steps::steps(&plan.steps, hosts, goal, &self.report()) else { return Ok(()) };
+        self.report().problem(&Problem { fatal: true, text });
+        let has = |steps: &[Step], action: Action| steps.iter().any(|step| step.action == action);
+        if has(&plan.steps[..=at], Action::Examine) && has(&plan.steps[at..], Action::Propose) {
+            match steps::tidy_up(&plan.undo, hosts, goal, &self.report()) {
+                Ok(outcome) => return Err((outcome.ending().0, outcome.ending().1.into())),
+                Err(text) => self.report().problem(&Problem { fatal: true, text }),
+            }
+        }
+        Err((Exit::No, "Correct this, and run the command again: it continues where it stopped.".into()))
     }
 }

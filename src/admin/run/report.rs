@@ -131,6 +131,12 @@ impl Report {
         self.object(kind, text, &|_| Ok(()));
     }
 
+    /// Lists the differences from the active configuration, and their effects.
+    pub fn changes(&self, lines: &[String]) {
+        self.print(&format!("Changes:\n  {}", lines.join("\n  ")));
+        lines.iter().for_each(|line| self.object("change", line, &|_| Ok(())));
+    }
+
     /// Says what a step is doing.
     pub fn progress(&self, text: &str) {
         self.print(&format!("    {text}"));
@@ -164,9 +170,17 @@ impl Report {
         exit
     }
 
-    pub fn problem(&self, Problem { fatal, text }: &Problem) {
+    pub fn problem(&self, problem: &Problem) {
+        self.problem_of_plan(problem, false);
+    }
+
+    /// `needs_outage`: only a stopped cluster can make the change.
+    pub fn problem_of_plan(&self, Problem { fatal, text }: &Problem, needs_outage: bool) {
         self.print(&format!("{}: {text}", if *fatal { "Problem" } else { "Warning" }));
-        self.object("problem", text, &|json| json.flag("fatal", *fatal));
+        self.object("problem", text, &|json| {
+            json.flag("fatal", *fatal)?;
+            if *fatal && needs_outage { json.flag("needs_outage", true) } else { Ok(()) }
+        });
     }
 
     pub fn plan(&self, steps: &[Step], machines: &[Survey], with_commands: bool) {
@@ -209,7 +223,9 @@ fn step_machines<'a>(step: &Step, machines: &'a [Survey]) -> Vec<&'a str> {
 pub fn script(step: &Step, machines: &[Survey]) -> String {
     let mut script = match &step.action {
         Action::Send(file) => format!("# Standard input: {file} of {}\n", machines[0].name()),
-        Action::SendSource | Action::SendOwnSource => "# Standard input: the configuration\n".into(),
+        Action::SendSource => "# Standard input: the configuration\n".into(),
+        Action::SendParcel => "# Standard input: the configuration, as text and compiled\n".into(),
+        Action::Examine | Action::Propose => "# Standard input: the compiled configuration\n".into(),
         _ => String::new(),
     };
     let first = &step.commands[0].1;

@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 use super::disk_test::check::check;
 use super::report::Report;
 use super::rolling::{Round, Task};
+use crate::admin::change::outcome::{self, Aftermath, Outcome};
+use crate::admin::change::texts::Parcel;
 use crate::admin::machines::hosts::Hosts;
 use crate::admin::machines::step::{Action, Plan, Problem, Step};
 use crate::admin::machines::survey::Survey;
@@ -24,8 +26,8 @@ const REBOOT_TIMEOUT: Duration = Duration::from_secs(900);
 /// The number of last lines of a failed command that are shown.
 const COMPLAINT_LINES: usize = 8;
 
-/// Runs the steps in order, up to the first that fails.
-pub(crate) fn steps(steps: &[Step], hosts: &Hosts, goal: &mut Goal, report: &Report) -> Result<(), String> {
+/// Runs the steps in order, up to the first that fails. The error has its index.
+pub(crate) fn steps(steps: &[Step], hosts: &Hosts, goal: &mut Goal, report: &Report) -> Result<(), (usize, String)> {
     let last_format = steps.iter().rposition(Step::formats);
     for (at, step) in steps.iter().enumerate() {
         report.step(steps, at, "running");
@@ -35,9 +37,23 @@ pub(crate) fn steps(steps: &[Step], hosts: &Hosts, goal: &mut Goal, report: &Rep
             done = done.and_then(|()| expect_format(None, hosts, goal));
         }
         report.step(steps, at, if done.is_ok() { "done" } else { "failed" });
-        done?;
+        done.map_err(|why| (at, why))?;
     }
     Ok(())
+}
+
+/// After a change has failed, gives the machines the configuration that is active now, and nothing else.
+pub(crate) fn tidy_up(undo: &[Step], hosts: &Hosts, wanted: &mut Goal, report: &Report) -> Result<Outcome, String> {
+    let Aftermath { outcome, mut goal, plan } = outcome::examine(hosts, wanted)?;
+    if matches!(outcome, Outcome::Unwell | Outcome::TakenBack) {
+        wanted.settled_version = goal.cluster.as_ref().map(|active| active.version);
+    }
+    let undo = if outcome == Outcome::Refused { undo } else { &[] };
+    for step in undo.iter().chain(&plan.steps) {
+        report.progress(&step.text);
+        one(step, hosts, &mut goal, report)?;
+    }
+    Ok(outcome)
 }
 
 fn one(step: &Step, hosts: &Hosts, goal: &mut Goal, report: &Report) -> Result<(), String> {
@@ -48,6 +64,11 @@ fn one(step: &Step, hosts: &Hosts, goal: &mut Goal, report: &Report) -> Result<(
         Action::Reboot => run(goal).and_then(|()| await_reboot(step.commands[0].0, hosts, report)),
         Action::LengthenTimeouts if let Some(text) = outages::why_not_to_wait(&*goal.source.cluster()?) => {
             report.problem(&Problem { fatal: false, text });
+            Ok(())
+        }
+        Action::Propose => {
+            run(goal)?;
+            goal.settled_version = goal.cluster.as_ref().map(|cluster| cluster.version);
             Ok(())
         }
         Action::Watch => watch(step, hosts, report),
@@ -78,7 +99,8 @@ fn commands(step: &Step, hosts: &Hosts, goal: &Goal, report: &Report) -> Result<
     let input = match &step.action {
         Action::Send(path) => std::fs::read(path).map_err(|error| format!("{path}: {error}"))?,
         Action::SendSource => goal.source.0.clone().into_bytes(),
-        Action::SendOwnSource => goal.own_source.as_ref().unwrap_or(&goal.source).0.clone().into_bytes(),
+        Action::SendParcel => Parcel::of(goal)?.to_json().into_bytes(),
+        Action::Examine | Action::Propose => goal.compiled()?,
         _ => Vec::new(),
     };
     let reported = std::cell::Cell::new(Instant::now());
@@ -206,7 +228,10 @@ fn test_disk(disk: &str, is_blank: bool, hosts: &Hosts, goal: &mut Goal, report:
         lines.push(format!("{setting} # {reason}"));
         report.problem(&Problem { fatal: false, text: format!("{text} It is now in the configuration.") });
     }
-    disk_tests::add_settings(&lines, &mut goal.source);
+    if !lines.is_empty() {
+        disk_tests::add_settings(&lines, &mut goal.source);
+        goal.cluster = Some(goal.source.cluster()?);
+    }
     Ok(())
 }
 

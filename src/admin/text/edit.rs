@@ -6,7 +6,7 @@ use toml_edit::{ArrayOfTables, DocumentMut, InlineTable, Item, RawString, Table,
 use crate::base::sort_short;
 
 /// The member of a table in a list that holds its position in the original text. No key can have this name.
-const ORIGIN: &str = "#";
+pub const ORIGIN: &str = "#";
 
 /// Gives the text these tables, if any are given. Returns the new text and its tables. Fails if the text is not TOML.
 pub fn edit(text: &str, tables: Option<&Map<String, Json>>) -> Result<(String, Json), String> {

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
+use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -19,6 +20,8 @@ use crate::ui::messages::Count;
 
 /// The compiled configuration that a machine boots with.
 pub const INSTALLED: &str = "/etc/quorate/config";
+/// The name of a file that stands for standard input.
+pub const STANDARD_INPUT: &str = "/dev/stdin";
 /// Only the owner may read the file, since it contains the cluster key.
 const MODE: u32 = 0o600;
 
@@ -130,8 +133,11 @@ fn open_to_others(mode: u32) -> bool {
 
 /// Reads at most the maximum configuration size plus one byte.
 fn read(path: &Path) -> io::Result<(Vec<u8>, u32)> {
-    let file = File::open(path)?;
-    let mode = file.metadata()?.mode();
+    // Standard input cannot be opened by its name if it is a socket.
+    let file =
+        if path == STANDARD_INPUT { io::stdin().as_fd().try_clone_to_owned()?.into() } else { File::open(path)? };
+    let metadata = file.metadata()?;
+    let mode = if metadata.is_file() { metadata.mode() } else { MODE };
     let mut bytes = Vec::new();
     file.take(TEXT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
     Ok((bytes, mode))
@@ -157,7 +163,8 @@ pub fn write(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
         let mut file = OpenOptions::new().write(true).create_new(true).mode(MODE).open(&beside)?;
         file.write_all(bytes)?;
         file.sync_all()?;
-        fs::rename(&beside, path)
+        fs::rename(&beside, path)?;
+        File::open(std::path::absolute(path)?.parent().unwrap_or(path))?.sync_all()
     };
     written().map_err(|error: io::Error| {
         let exit = if error.kind() == io::ErrorKind::PermissionDenied { Exit::Permission } else { Exit::Device };
@@ -168,4 +175,9 @@ pub fn write(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
 /// 64 hex digits from the kernel's generator.
 pub fn new_key() -> String {
     [(); 4].map(|()| format!("{:016x}", clock::random_u64())).concat()
+}
+
+/// A key as a text has it.
+pub fn hex(key: &[u8; 32]) -> String {
+    key.map(|byte| format!("{byte:02x}")).concat()
 }

@@ -7,6 +7,7 @@ pub mod import;
 pub(crate) mod load;
 pub(crate) mod meta_data;
 pub mod mount_options;
+pub(crate) mod rebase;
 pub mod services;
 pub mod source;
 pub mod warnings;

@@ -44,6 +44,7 @@ enum Subcommand {
     Show(Show),
     Diff(Diff),
     Import(Import),
+    Get(apply::Get),
     Apply(apply::Apply),
     Status(Status),
     Password(password::Password),
@@ -61,6 +62,7 @@ impl ConfigCommand {
             Subcommand::Show(command) => command.run(),
             Subcommand::Diff(command) => command.run(),
             Subcommand::Import(command) => command.run(),
+            Subcommand::Get(command) => command.run(),
             Subcommand::Apply(command) => command.run(),
             Subcommand::Status(Status { json, socket }) => {
                 Ok(ask(socket.as_deref(), if json { "config status json" } else { "config status" }, false))
@@ -105,6 +107,9 @@ struct Check {
     /// also ask this node's agent whether it would accept the change
     #[argh(switch)]
     running: bool,
+    /// with --running: as for `config apply --force`
+    #[argh(switch)]
+    force: bool,
     /// the agent's socket, if several agents are running
     #[argh(option)]
     socket: Option<String>,
@@ -123,7 +128,8 @@ impl Check {
             }
         }
         if self.running {
-            Apply { file: path.clone(), socket: self.socket.clone(), ..Apply::default() }.examine(&loaded)?;
+            Apply { file: path.clone(), force: self.force, socket: self.socket.clone(), ..Apply::default() }
+                .examine(&loaded)?;
         }
         let cluster = &loaded.cluster;
         let on_network = cluster.nodes.iter().flat_map(|node| &node.addresses).any(|address| !address.ip.is_loopback());

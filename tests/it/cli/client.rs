@@ -37,16 +37,31 @@ const DONE: &[u8] = b"quorate 2 0\n{\"text\":\"\",\"state\":\"done\"}\n";
 const WAITING: &[u8] = b"quorate 2 0\n{\"text\":\"not yet\",\"state\":\"waiting\"}\n";
 const LEFT: &[u8] = b"quorate 2 0\n{\"text\":\"\",\"state\":\"done\",\"value\":{\"exits\":false}}\n";
 
-/// The replies of an agent with this configuration to the questions that `config apply` asks first.
-fn running(toml: &str) -> Vec<&'static [u8]> {
+/// Runs `config apply` on a file, against an agent that has the configuration `toml`. `shown` replaces its answer to
+/// `config running`.
+fn apply_to(toml: &str, shown: Option<&str>, dir: &Path, file: &str) -> (Option<i32>, String, String) {
+    let (name, listener) = listen("apply");
     let (mut status, cluster) = (active(), text::cluster(toml).unwrap());
     status.config.version = cluster.version;
-    let reply = |line| {
-        let mut answer = String::new();
-        with(&status, &cluster, |snapshot| answer::answer(line, snapshot, &mut answer)).unwrap();
-        answer.leak().as_bytes()
+    let command = || {
+        let result = quorate_in(dir, &["config", "apply", file, "--socket", &name]);
+        // An empty request ends the agent.
+        std::os::unix::net::UnixStream::connect(&name).unwrap();
+        result
     };
-    ["config status json", "status json", "config equals 0", "config running"].map(reply).into()
+    std::thread::scope(|scope| {
+        let command = scope.spawn(command);
+        for mut stream in listener.incoming().map(Result::unwrap) {
+            let Some(Ok(line)) = BufReader::new(&stream).lines().next() else { break };
+            assert!(!line.contains("propose") && !line.contains("apply"), "nobody has confirmed: {line}");
+            let mut answer = String::new();
+            with(&status, &cluster, |snapshot| answer::answer(&line, snapshot, &mut answer)).unwrap();
+            let answer = shown.filter(|_| line == "config running").unwrap_or(&answer);
+            stream.write_all(&[answer.as_bytes(), b"\0"].concat()).unwrap();
+        }
+        std::fs::remove_file(&name).unwrap();
+        command.join().unwrap()
+    })
 }
 
 /// Answers one request. Returns the path of the socket, and the thread that returns the request.
@@ -118,9 +133,7 @@ fn config_apply_shows_differences_before_it_asks() {
         std::fs::set_permissions(dir.join(name), PermissionsExt::from_mode(0o600)).unwrap();
     };
     write("next.toml", &new);
-    let (name, server) = serve_all("apply", running(&old));
-    let (code, out, err) = quorate_in(&dir, &["config", "apply", "next.toml", "--socket", &name]);
-    assert!(server.join().unwrap().ends_with("config running\n"));
+    let (code, out, err) = apply_to(&old, None, &dir, "next.toml");
     let reported = "next.toml: version 2, 5 nodes, 9 votes expected
 Differs from the running configuration:
 cluster.version: 1 -> 2
@@ -136,9 +149,7 @@ The running cluster switches to this configuration, and no node restarts.
     let key = &old[old.find("key = \"").unwrap() + 7..][..64];
     let other = new.replace(key, &format!("{}\"\nprevious_key = \"{key}", "ab".repeat(32)));
     write("key.toml", &other);
-    let (name, server) = serve_all("apply-key", running(&old));
-    let (code, out, _) = quorate_in(&dir, &["config", "apply", "key.toml", "--socket", &name]);
-    server.join().unwrap();
+    let (code, out, _) = apply_to(&old, None, &dir, "key.toml");
     assert_eq!(code, Some(2));
     assert!(out.contains("\ncluster.key: (set) -> a new one\n"), "{out}");
     assert!(out.contains("\ncluster.previous_key: left out -> \"(set)\"\n"), "{out}");
@@ -155,26 +166,19 @@ The running cluster switches to this configuration, and no node restarts.
         (&only_key, other_key, true, true),
     ] {
         write("signed.toml", &text.replace(signing_key, key));
-        let (name, server) = serve_all("apply-signed", running(&old));
-        let (_, out, _) = quorate_in(&dir, &["config", "apply", "signed.toml", "--socket", &name]);
-        server.join().unwrap();
+        let (_, out, _) = apply_to(&old, None, &dir, "signed.toml");
         assert_eq!(out.contains("\nqdisk.signing_key: (set) -> a new one\n"), signing_differs, "{out}");
         assert_eq!(out.contains("\ncluster.key: (set) -> a new one\n"), key_differs, "{out}");
     }
     // Dropping the previous key is announced before the question.
     for (text, warns) in [(&other, false), (&only_key, true)] {
         write("drop.toml", &text.replace("version = 2\n", "version = 3\n"));
-        let (name, server) = serve_all("apply-drop", running(&other));
-        let (_, _, err) = quorate_in(&dir, &["config", "apply", "drop.toml", "--socket", &name]);
-        server.join().unwrap();
+        let (_, _, err) = apply_to(&other, None, &dir, "drop.toml");
         assert_eq!(err.starts_with("Dropping the previous cluster secret locks out"), warns, "{err}");
     }
     // The request is still sent to an agent of a different version whose output cannot be parsed.
-    let mut odd = running(&old);
-    *odd.last_mut().unwrap() = b"quorate 2 0\n{\"state\":\"done\",\"text\":\"new = 1\",\"value\":{\"key\":1}}";
-    let (name, server) = serve_all("apply-odd", odd);
-    let (code, _, err) = quorate_in(&dir, &["config", "apply", "next.toml", "--socket", &name]);
-    server.join().unwrap();
+    let odd = "quorate 2 0\n{\"state\":\"done\",\"text\":\"new = 1\",\"value\":{\"key\":1}}";
+    let (code, _, err) = apply_to(&old, Some(odd), &dir, "next.toml");
     assert!(code == Some(2) && err.starts_with("Cannot show the differences: the agent's configuration: "), "{err}");
     let (code, out, _) = quorate_in(&dir, &["config", "apply", "next.toml", "--socket", "nobody-listens-here"]);
     assert_eq!((code, out.contains("Differs")), (Some(3), false));

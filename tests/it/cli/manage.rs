@@ -29,7 +29,7 @@ fn running(test: &str) -> Option<Running> {
 
 impl Machines {
     /// Kills the command on n1 as soon as a step or a line with this text has begun.
-    fn interrupt(&self, arguments: &str, text: &str) {
+    pub(super) fn interrupt(&self, arguments: &str, text: &str) {
         let script = format!(
             "mkfifo /etc/pipe; quorate {arguments} --yes --json >/etc/pipe & exec 3</etc/pipe; rm /etc/pipe\n\
              grep -qE '\"type\":\"(step|progress)\",\"text\":\"{text}' <&3 && kill -9 $!"
@@ -53,7 +53,7 @@ impl Machines {
     }
 
     /// Attaches the empty disk sdd to all machines.
-    fn attach(&self) {
+    pub(super) fn attach(&self) {
         self.run("n1", "truncate -s 32M sdd; ln -s $PWD/sdd /dev; ln -s sdd wwid:naa.sdd; mkdir -p block/sdd/device");
         for (file, text) in [("device/wwid", "naa.sdd\n"), ("device/model", "FILE\n"), ("size", "65536\n")] {
             fs::write(self.0.0.join("block/sdd").join(file), text).unwrap();
@@ -77,13 +77,8 @@ fn a_missing_node_is_never_taken_for_one_that_is_off() {
 }
 
 #[test]
-fn a_command_applies_no_other_change_and_runs_alone() {
-    let Some(Running { machines, .. }) = &running("a_command_applies_no_other") else { return };
-    machines.attach();
-    machines.run("n1", "sed -i /^max_pause/s/7000/7100/ /etc/quorate/cluster.toml");
-    for command in ["node add n3", "node remove n2", "disk add", "disk remove data2", "cluster new-secret"] {
-        machines.expect(&format!("{command} --yes"), 1, &["changes that were not applied"]);
-    }
+fn a_command_runs_alone() {
+    let Some(Running { machines, .. }) = &running("a_command_runs_alone") else { return };
     let lock = fs::File::open(machines.0.0.join("n2-run/command.lock")).unwrap();
     lock.lock().unwrap();
     for command in ["cluster stop", "cluster restart", "setup"] {
@@ -98,7 +93,7 @@ fn a_command_applies_no_other_change_and_runs_alone() {
 #[test]
 fn a_configuration_that_arrives_in_part_is_not_written() {
     let Some(machines) = Machines::new("a_configuration_that_arrives_in_part") else { return };
-    let login = "case $1 in *cluster.new*) head -c 200 | sh -c \"$1\"; exit ;; esac";
+    let login = "case $1 in *store-config*) head -c 200 | sh -c \"$1\"; exit ;; esac";
     fs::write(machines.0.0.join("n2/login"), login).unwrap();
     machines.expect("setup n2 --no-file-system --start later --yes", 1, &["The input is not complete"]);
     assert_eq!(machines.file("n2"), None);
@@ -193,7 +188,7 @@ fn a_node_is_removed_and_the_last_one_runs_alone() {
 fn a_node_removes_itself_and_another_one_finishes_that() {
     let Some(Running { machines, .. }) = &running("a_node_removes_itself") else { return };
     machines.expect("node remove n1 --dry-run", 0, &["repeat it on n2"]);
-    machines.interrupt("node remove n1", "Write /etc/quorate/cluster.toml");
+    machines.interrupt("node remove n1", "Copy the configuration");
     machines.run("n2", "quorate node remove n1 --yes && ! grep '\"n1\"' /etc/quorate/cluster.toml");
     machines.run("n1", "! ls /etc/quorate/c* && ! quorate stats");
     machines.await_health(&["n2"]);

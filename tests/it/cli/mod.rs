@@ -1,6 +1,7 @@
 //! The commands, and the answers that they print.
 
 mod answers;
+mod changes;
 mod check_disk;
 mod client;
 mod fstab;

@@ -63,7 +63,7 @@ fn a_sudo_that_records_does_not_see_the_secret() {
     let logs_with = |text: &str| machines.run("n1", &format!("grep -rlF '{text}' n2/recorded; [ $? != 2 ]"));
     assert_eq!(logs_with(secret), "");
     assert!(!printed.contains(secret), "a sudo on n1 may record that");
-    assert_ne!(logs_with("quorate config compile"), "", "the commands are recorded");
+    assert_ne!(logs_with("quorate child install-config"), "", "the commands are recorded");
 }
 
 #[test]

@@ -191,7 +191,7 @@ fn a_playbook_can_be_repeated() {
     machines.play(0, &["Nothing is left to do"]);
     assert!(is_kept());
     change(7200);
-    machines.play(1, &["n2 has version 2", "delete its line `version`"]);
+    machines.play(1, &["the cluster has version 2", "delete its line `version`"]);
 
     machines.run("n1", "sed -i /^version/d /etc/template");
     for version in [3, 4] {
@@ -205,23 +205,6 @@ fn a_playbook_can_be_repeated() {
 }
 
 #[test]
-fn a_cluster_that_setup_has_made_is_changed_through_setup() {
-    let Some(Running { machines, .. }) = &Running::new("changed_through_setup", "") else { return };
-    let change = |pause_ms: u32| {
-        machines.run("n2", &format!("sed -i '/^max_pause/s/=.*/= {pause_ms}/' /etc/quorate/cluster.toml"));
-    };
-    let apply = "quorate config apply /etc/quorate/cluster.toml --yes";
-    let is_installed = "quorate config diff --running /etc/quorate/config";
-    change(7100);
-    assert!(machines.run("n2", &format!("{apply} 2>&1; [ $? = 5 ]")).contains("`quorate setup`"));
-    machines.run("n2", &format!("{apply} --dry-run && {is_installed}"));
-    machines.run("n2", &format!("{apply} --running-only && ! {is_installed}"));
-    change(7200);
-    machines.run("n2", "quorate cman_tool version -r");
-    machines.run("n1", &format!("{is_installed} && quorate config show --running | grep 'max_pause_ms = 7200'"));
-}
-
-#[test]
 fn a_change_that_one_member_refuses_is_staged_nowhere() {
     let Some(Running { machines, .. }) = &Running::new("one_member_refuses", "") else { return };
     let service = r#"[[service]]\nname = "a"\nresource = [{ kind = "program", program = "/bin/true" }]"#;
@@ -231,18 +214,6 @@ fn a_change_that_one_member_refuses_is_staged_nowhere() {
     for host in ["n1", "n2"] {
         machines.run(host, "quorate config status && quorate config diff --running /etc/quorate/config");
     }
-}
-
-#[test]
-fn a_change_that_was_copied_and_not_applied_can_be_given_up() {
-    let Some(Running { machines, .. }) = &Running::new("copied_and_not_applied", "") else { return };
-    let file = "/etc/quorate/cluster.toml";
-    machines.run("n2", &format!("sed -i '/^max_pause/s/7000/7100/; s/^version = 1/version = 2/' {file}"));
-    machines.expect("setup --start later --yes", 1, &["which was not applied", "write `version = 2` here"]);
-    machines.run("n1", &format!("sed -i 's/^version = 1/version = 2/' {file}"));
-    machines.expect("setup --start later --yes", 0, &[]);
-    assert_eq!(machines.file("n1"), machines.file("n2"));
-    assert!(machines.file("n2").unwrap().contains("\nversion = 1\n"));
 }
 
 #[test]
@@ -260,7 +231,7 @@ fn a_second_run_continues() {
     assert!(!first.contains(key.trim_matches('"')));
 
     machines.run("n1", "rm /etc/quorate/full");
-    machines.run("n3", "rm /etc/quorate/*");
+    machines.run("n3", "rm -r /etc/quorate/*");
     machines.expect(&format!("{SETUP} --yes"), 0, &["is set up on n1, n2, n3"]);
     machines.expect("setup --start later --yes", 0, &["Nothing is left to do on n1, n2, n3"]);
     assert_eq!(machines.run("n2", "blkid -p /dev/sdb; cksum /dev/sdc"), identity);

@@ -3,15 +3,16 @@
 use std::cell::RefCell;
 
 use argh::FromArgs;
+use quorate::admin::change::base::Base;
+use quorate::admin::change::draft::Draft;
 use quorate::admin::machines::step::{Plan, Step};
 use quorate::admin::machines::survey::Survey;
-use quorate::admin::operations::plan::decide;
-use quorate::admin::prepare::goal::{Goal, Origin};
+use quorate::admin::operations::plan::{Origin, decide};
+use quorate::admin::prepare::goal::Goal;
 use quorate::admin::prepare::wishes::Wishes;
 use quorate::admin::run::report::script;
 use quorate::cli::setup::SetupCommand;
 use quorate::cluster::Settings;
-use quorate::config::blob;
 use sha2::{Digest, Sha256};
 
 use crate::support::table;
@@ -23,6 +24,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 struct World {
     machines: Vec<Vec<String>>,
     file: Option<String>,
+    base: Option<Base>,
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -40,7 +42,7 @@ fn fresh(n: usize) -> Vec<String> {
 
 impl World {
     fn new(changes: &str) -> World {
-        let mut world = World { machines: (1..=3).map(fresh).collect(), file: None };
+        let mut world = World { machines: (1..=3).map(fresh).collect(), file: None, base: None };
         world.change_all(changes);
         world
     }
@@ -71,8 +73,10 @@ impl World {
                 let guard = plan.steps.iter().find(|step| step.text.contains("DLM")).unwrap();
                 let table = guard.commands[0].1.split('\'').nth(1).unwrap();
                 self.change(&format!("* +dlm-table {}", hex(&Sha256::digest(table))));
-                let config = hex(blob::encode(&cluster.unwrap(), &mut [0; 16384]).unwrap());
-                self.change_all(&format!("* +config {config}; * +source {}", hex(&Sha256::digest(source.0))));
+                let base = Base::new(cluster.unwrap(), source.0).unwrap();
+                let (config, digest) = (hex(&base.compiled), hex(&Sha256::digest(&base.text)));
+                self.change_all(&format!("* +config {config}; * +source {digest}; * +text {} {digest}", base.revision));
+                self.base = Some(base);
             }
             ("running", _) => {
                 self.change("installed");
@@ -118,7 +122,10 @@ impl World {
     fn decide(&self, arguments: &str) -> (Goal, Plan) {
         let command = SetupCommand::from_args(&["setup"], &arguments.split_whitespace().collect::<Vec<_>>());
         let options = Wishes::from(command.unwrap());
-        let origin = self.file.clone().map_or(Origin::Keys(["a1", "b2"].map(|byte| byte.repeat(32))), Origin::File);
+        let name = "/etc/quorate/cluster.toml".into();
+        let draft =
+            self.file.clone().map(|text| Draft { name, text, file: self.file.clone(), base: self.base.clone() });
+        let origin = draft.map_or(Origin::Keys(["a1", "b2"].map(|byte| byte.repeat(32))), Origin::File);
         let mut plan = Plan::default();
         (decide(&options, &self.surveys(), &origin, &|_, proposal| proposal.into(), &mut plan), plan)
     }

@@ -1,0 +1,179 @@
+//! The steps of every change: examine on each member, store the text, propose, install.
+//!
+//! The installation depends on the goal alone, so any command finishes the work of an interrupted one.
+
+use std::collections::BTreeSet;
+
+use super::texts::TEXTS;
+use crate::admin::machines::remote::quote;
+use crate::admin::machines::step::{Action, Plan};
+use crate::admin::machines::survey::{Survey, digest, node_of};
+use crate::admin::prepare::goal::{DraftFate, Goal};
+use crate::admin::prepare::system;
+use crate::admin::prepare::wishes::Wishes;
+use crate::admin::text::source::SOURCE;
+use crate::cluster::Settings;
+use crate::cluster::votes::{expected, quorum, votes_of};
+use crate::config::{Cluster, Revision, change};
+
+const INSTALL: &str = "quorate child install-config\n";
+const ALLOWED: &str = "/etc/quorate/allowed";
+
+/// A configuration, and the machines that are to have it.
+pub struct Change<'a> {
+    machines: &'a [Survey],
+    goal: &'a Goal,
+    cluster: &'a Cluster,
+    revision: Revision,
+}
+
+impl<'a> Change<'a> {
+    pub fn new(machines: &'a [Survey], goal: &'a Goal, cluster: &'a Cluster) -> Result<Change<'a>, String> {
+        Ok(Change { machines, goal, cluster, revision: Revision::of(cluster.version, &goal.compiled()?) })
+    }
+
+    /// The configuration that a running cluster has to give up for this one, and the member that proposes that.
+    fn predecessor(&self) -> Option<(usize, Revision, &Cluster)> {
+        let (revision, before) = self.goal.base.as_ref().filter(|(revision, _)| *revision != self.revision)?;
+        let runs_it = |machine: &Survey| machine.running().is_some_and(|it| it.active.version == revision.version);
+        let proposer = self.machines.iter().position(|machine| machine.has("member") && runs_it(machine))?;
+        Some((proposer, *revision, before))
+    }
+
+    fn lines_to_allow(&self, machine: &Survey) -> Vec<String> {
+        let mut lines = Vec::new();
+        for service in self.cluster.services.iter() {
+            lines.extend(service.to_approve().filter_map(|it| Some(format!("{} {}", it.as_str(), it.approval()?))));
+        }
+        let mut known: BTreeSet<String> = machine.all("allowed").into_iter().map(String::from).collect();
+        lines.retain(|line| known.insert(line.clone()));
+        lines
+    }
+
+    /// An agent refuses a resource that its machine does not allow, so this precedes the examination.
+    pub fn allow(&self, plan: &mut Plan) {
+        let each = |machine: &Survey, command: &dyn Fn(&str) -> String| {
+            let script: String = self.lines_to_allow(machine).iter().map(|line| command(line)).collect();
+            (!script.is_empty()).then_some(script)
+        };
+        plan.on_each(self.machines, "Allow the resources of services", Action::Run, &|machine| {
+            each(machine, &|line| system::append(line, ALLOWED))
+        });
+        let mut undo = Plan::default();
+        undo.on_each(self.machines, "Forget the resources of the refused change", Action::Run, &|machine| {
+            each(machine, &|line| {
+                format!(
+                    "rest=$(grep -vxF -- {} {ALLOWED}) || [ $? = 1 ]\n\
+                     if [ -n \"$rest\" ]; then printf '%s\\n' \"$rest\" >{ALLOWED}; else rm {ALLOWED}; fi\n",
+                    quote(line)
+                )
+            })
+        });
+        plan.undo.extend(undo.steps);
+    }
+
+    /// Has a running cluster agree on it. Each node gets the text first: that may have a new secret, and this machine
+    /// may die.
+    pub fn propose(&self, options: &Wishes, plan: &mut Plan) {
+        let Some((proposer, base, before)) = self.predecessor() else {
+            // An earlier run has given up waiting. Success must still mean that the disks may be used.
+            plan.on_each(self.machines, "Wait for the new data disks", Action::Run, &|machine| {
+                machine.has("disk-pending").then(|| "quorate wait --disks --timeout 180".into())
+            });
+            return self.store(&|machine| machine.config.is_empty() && !machine.host.is_empty(), plan);
+        };
+        self.check_step(before, plan);
+        let mut apply = format!("apply - --running-only --base {base}");
+        apply.extend(options.is_off.iter().map(|node| format!(" --is-off {}", quote(node))));
+        apply.extend(options.force.then_some(" --force"));
+        apply.extend(options.timeout_s.map(|seconds| format!(" --timeout {seconds}")));
+        // A change that one member refuses would stay pending on the others.
+        let check = if options.force { "check - --running --force" } else { "check - --running" };
+        plan.on_each(self.machines, "Let each member examine the change", Action::Examine, &|machine| {
+            let is_proposer = machine.host == self.machines[proposer].host;
+            let command =
+                format!("quorate config {}", if is_proposer { format!("{apply} --dry-run") } else { check.into() });
+            (machine.has("member") && node_of(self.cluster, machine).is_some()).then_some(command)
+        });
+        // A machine gets the secret only once the cluster has taken that machine.
+        self.store(&|machine| !machine.config.is_empty(), plan);
+        let text = format!("Apply version {} to the running cluster", self.cluster.version);
+        plan.on(proposer, &text, Action::Propose, format!("quorate config {apply} --yes"));
+    }
+
+    fn check_step(&self, before: &Cluster, plan: &mut Plan) {
+        let stop = "run `quorate cluster stop` first, and then `quorate setup --start reboot`";
+        let next = Settings::from_cluster(self.cluster);
+        let added = next.nodes.without(Settings::from_cluster(before).nodes);
+        if let Err(why) = change::allowed_or(before, self.cluster, self.cluster.nodes[0].id, stop) {
+            let why = why.to_string();
+            plan.needs_outage = why.contains(stop);
+            plan.refuse(format!("{SOURCE}: {why}."));
+        } else if let Err(why) = change::step(before, self.cluster) {
+            plan.refuse(format!("{SOURCE}: {why}."));
+        } else if expected(&next) - votes_of(&next, added) < quorum(&next) {
+            plan.needs_outage = true;
+            plan.refuse(format!(
+                "The cluster would have no quorum until the new nodes have joined. Add fewer at a time, or {stop} with \
+                 their names."
+            ));
+        }
+    }
+
+    fn store(&self, is_due: &dyn Fn(&Survey) -> bool, plan: &mut Plan) {
+        plan.on_each(self.machines, "Copy the configuration", Action::SendParcel, &|machine| {
+            (is_due(machine) && !self.has_text(machine)).then(|| "quorate child store-config".into())
+        });
+    }
+
+    fn has_text(&self, machine: &Survey) -> bool {
+        machine.about("text", &self.revision.to_string()) == digest(&self.goal.source.0)
+    }
+
+    fn boots_with_it(&self, machine: &Survey) -> bool {
+        Revision::of(self.cluster.version, &machine.config) == self.revision
+    }
+
+    /// Whether the files in [`TEXTS`] and the draft are as an installation leaves them.
+    fn has_tidy_texts(&self, machine: &Survey) -> bool {
+        let revisions = machine.all("text").into_iter().filter_map(|line| line.split(' ').next()?.parse().ok());
+        let is_leftover = |other: Revision| other != self.revision && other.version >= self.revision.version;
+        let is_pending = machine.running().is_some_and(|agent| agent.staged.is_some());
+        let draft = machine.one("source");
+        let is_outdated = self.goal.draft.as_ref().is_some_and(|(origin, fate)| {
+            draft.starts_with(origin) && !matches!(fate, DraftFate::Becomes(text) if digest(text) == *origin)
+        });
+        let has_leftovers = !is_pending && revisions.into_iter().any(is_leftover);
+        self.has_text(machine) && !draft.is_empty() && !is_outdated && !has_leftovers
+    }
+
+    /// Makes it the configuration that the machines boot with.
+    pub fn install(&self, is_due: &dyn Fn(&Survey) -> bool, plan: &mut Plan) {
+        for (text, late) in [("Build the initramfs", false), ("Prepare the start by systemd", true)] {
+            plan.on_each(self.machines, text, Action::SendParcel, &|machine| {
+                self.boot_files(machine).filter(|_| is_due(machine) && system::starts_late(machine) == late)
+            });
+        }
+        plan.on_each(self.machines, &format!("Update {SOURCE} and {TEXTS}"), Action::SendParcel, &|machine| {
+            let is_untidy = self.boot_files(machine).is_none() && !self.has_tidy_texts(machine);
+            (is_due(machine) && is_untidy).then(|| INSTALL.into())
+        });
+    }
+
+    fn boot_files(&self, machine: &Survey) -> Option<String> {
+        let mut settings = system::settings(machine);
+        if machine.config.is_empty() {
+            for module in machine.all("watchdog").into_iter().filter(|_| !system::leaves_watchdog(machine)) {
+                settings += &system::append(&format!("{module} # watchdog"), "/etc/quorate/modules");
+            }
+            settings += "systemctl enable --no-reload quorate.service\n";
+        }
+        let is_current = settings.is_empty() && self.boots_with_it(machine) && !machine.has("old-initramfs");
+        if is_current && self.lines_to_allow(machine).is_empty() {
+            return None;
+        }
+        // The generator reads /etc/fstab once the machine has a configuration.
+        let reload = if settings.is_empty() { "" } else { "systemctl daemon-reload\n" };
+        Some(format!("{settings}{INSTALL}{reload}/usr/lib/quorate/refresh-initramfs"))
+    }
+}

@@ -1,0 +1,216 @@
+//! The one way to change the configuration, on the machines of setup.rs.
+
+use std::fs;
+
+use serde_json::Value;
+
+use super::setup::{Machines, Running};
+use crate::support::process::wait_until;
+use crate::support::text::unwrapped;
+
+const DRAFT: &str = "/etc/quorate/cluster.toml";
+
+/// A command that sets the tolerated pause in a file, or from standard input.
+fn set_pause(pause_ms: u32) -> String {
+    format!("sed '/^max_pause/s/=.*/= {pause_ms}/'")
+}
+
+impl Machines {
+    fn active(&self, host: &str) -> Value {
+        serde_json::from_str(&self.run(host, "quorate config get --json")).unwrap()
+    }
+
+    fn revision(&self) -> String {
+        self.active("n1")["revision"].as_str().unwrap().into()
+    }
+
+    fn edit_draft(&self, host: &str, pause_ms: u32) {
+        self.run(host, &format!("{} -i {DRAFT}", set_pause(pause_ms)));
+    }
+
+    /// All files of the configuration on both nodes, with their checksums.
+    fn files(&self) -> [String; 2] {
+        ["n1", "n2"].map(|host| self.run(host, "cd /etc/quorate; find . -type f | sort | xargs cksum"))
+    }
+
+    /// Checks that both nodes run one revision with this pause, boot with it, and have its text as their draft.
+    fn expect_everywhere(&self, pause_ms: u32) {
+        let active = self.active("n1");
+        let (revision, text) = (active["revision"].as_str().unwrap(), active["text"].as_str().unwrap());
+        assert!(text.contains(&format!("max_pause_ms = {pause_ms}")) && text.contains("# setup:"), "{text}");
+        for host in ["n1", "n2"] {
+            assert_eq!(self.active(host), active);
+            assert_eq!(self.run(host, &format!("cat /etc/quorate/texts/{revision}.toml")), text);
+            assert_eq!(self.file(host).as_deref(), Some(text));
+            self.run(host, "cd /etc/quorate; quorate config diff --running config && [ $(ls texts | wc -l) -le 2 ]");
+        }
+    }
+}
+
+#[test]
+fn a_change_names_its_base_and_undoes_no_other() {
+    let Some(Running { machines, .. }) = &Running::new("a_change_names_its_base", "") else { return };
+    let base = machines.revision();
+    let apply = |host: &str, pause_ms: u32, options: &str, code: u8| {
+        let apply = format!("quorate config apply - --base {base} --json {options}");
+        machines.run(host, &format!("quorate config get | {} | {apply}; [ $? = {code} ]", set_pause(pause_ms)))
+    };
+    let before = machines.files();
+    assert!(
+        apply("n1", 7100, "--dry-run", 0).contains(r#""type":"change","text":"timing.max_pause_ms: 7000 -> 7100""#)
+    );
+    assert_eq!(machines.files(), before);
+    apply("n2", 7200, "--yes", 0);
+    let after = machines.files();
+    assert!(apply("n1", 7100, "--yes", 5).contains("has changed since revision"));
+    apply("n1", 7100, "--yes --running-only", 5);
+    assert_eq!(machines.files(), after);
+    machines.expect_everywhere(7200);
+}
+
+#[test]
+fn a_refused_change_leaves_nothing_behind() {
+    let Some(Running { machines, .. }) = &Running::new("a_refused_change_leaves", "") else { return };
+    let service = r#"[[service]]\nname = "a"\nresource = [{ kind = "program", program = "/bin/true" }]"#;
+    machines.run("n1", &format!("(quorate config get; printf '{service}\\n') >/etc/new; chmod 600 /etc/new"));
+    machines.run("n2", "echo unit a.service >/etc/quorate/allowed; chmod 666 /etc/quorate/allowed");
+    let before = (machines.files(), machines.revision(), machines.run("n1", "cat /etc/new"));
+    machines.expect("config apply /etc/new --yes", 5, &["refused: /etc/quorate/allowed", "is as it was"]);
+    assert_eq!((machines.files(), machines.revision(), machines.run("n1", "cat /etc/new")), before);
+
+    machines.run("n2", "chmod 644 /etc/quorate/allowed");
+    machines.run("n1", &format!("quorate config get | {} >/etc/new", set_pause(7100)));
+    machines.expect("config apply /etc/new --yes", 0, &[]);
+    machines.expect_everywhere(7100);
+    assert_eq!(Some(machines.run("n1", "cat /etc/new")), machines.file("n1"));
+}
+
+#[test]
+fn any_node_tidies_up_after_an_interrupted_change() {
+    let Some(Running { machines, .. }) = &Running::new("any_node_tidies_up", "") else { return };
+    let mut active_ms = 7000;
+    for (step, pause_ms, is_proposed) in [
+        ("Let each member examine", 7100, false),
+        ("Copy the configuration", 7200, false),
+        ("Apply version", 7300, true),
+        ("Build the initramfs", 7400, true),
+    ] {
+        machines.run("n1", &format!("quorate config get | {} >/etc/new; chmod 600 /etc/new", set_pause(pause_ms)));
+        machines.interrupt("config apply /etc/new", step);
+        machines.run("n2", "quorate setup --start later --yes");
+        // The command may have been killed just before the proposal.
+        if is_proposed && machines.file("n2").unwrap().contains(&format!("= {pause_ms}")) {
+            active_ms = pause_ms;
+        }
+        machines.expect_everywhere(active_ms);
+        machines.expect("setup --start later --yes", 0, &["Nothing is left to do"]);
+    }
+    assert_eq!(active_ms, 7400);
+}
+
+#[test]
+fn a_draft_keeps_its_edits_and_only_setup_applies_them() {
+    let Some(Running { machines, .. }) = &Running::new("a_draft_keeps_its_edits", "") else { return };
+    machines.attach();
+    machines.edit_draft("n1", 7100);
+    let draft = machines.file("n1").unwrap();
+    machines.expect("disk add wwid:naa.sdd --yes", 0, &["has edits that were not applied"]);
+    let active = machines.active("n1");
+    assert_eq!(active["draft"], draft);
+    assert!(active["text"].as_str().is_some_and(|text| text.contains("naa.sdd") && text.contains("= 7000")));
+    machines.expect("setup --start later --yes", 1, &["is a stale copy", "quorate config get"]);
+    machines.run("n1", &format!("quorate config get >/etc/new; cat /etc/new >{DRAFT}"));
+    machines.edit_draft("n1", 7100);
+    machines.run("n1", "quorate cman_tool version -r");
+    machines.expect_everywhere(7100);
+}
+
+#[test]
+fn a_node_that_has_missed_a_change_catches_up_and_undoes_nothing() {
+    let Some(Running { machines, .. }) = &Running::new("a_node_that_has_missed", "") else { return };
+    let login = machines.0.0.join("n2/login");
+    fs::write(&login, "echo No route to host >&2; exit 255").unwrap();
+    machines.edit_draft("n1", 7100);
+    machines.run("n1", &format!("echo '# Slow storage.' >>{DRAFT}"));
+    machines.expect("setup --start later --yes", 0, &["That machine is skipped"]);
+    fs::remove_file(login).unwrap();
+    let active = machines.active("n2");
+    assert!(active["draft"].is_null() && active["text"].as_str().unwrap().contains("= 7100"), "{active}");
+    assert!(!machines.run("n2", "quorate setup --start later --yes").contains("Apply version"));
+    machines.expect_everywhere(7100);
+    assert!(machines.file("n2").unwrap().contains("# Slow storage."));
+}
+
+#[test]
+fn a_change_without_ssh_is_installed_by_the_next_command() {
+    let Some(Running { machines, .. }) = &Running::new("a_change_without_ssh", "") else { return };
+    let is_installed = "quorate config diff --running /etc/quorate/config";
+    machines.edit_draft("n2", 7100);
+    let apply = format!("quorate config apply {DRAFT} --yes");
+    machines.run("n2", &format!("{apply} --dry-run && {is_installed}"));
+    machines.run("n2", &format!("{apply} --running-only && ! {is_installed}"));
+    machines.expect("setup --start later --yes", 0, &[]);
+    machines.expect_everywhere(7100);
+
+    // No node has a text of a compiled file.
+    let edit = format!("quorate config get | {} | sed '/^version/s/=.*/= 9/'", set_pause(7200));
+    machines.run("n2", &format!("{edit} | quorate config compile - -o /etc/new"));
+    machines.run("n2", "quorate config apply /etc/new --running-only --yes");
+    machines.expect("setup --start later --yes", 0, &[]);
+    machines.expect_everywhere(7200);
+}
+
+#[test]
+fn nodes_without_texts_get_them() {
+    let Some(Running { machines, .. }) = &Running::new("nodes_without_texts", "") else { return };
+    let before = machines.files();
+    for host in ["n1", "n2"] {
+        machines.run(host, "rm -r /etc/quorate/texts");
+    }
+    assert!(!machines.expect("setup --start later --yes", 0, &[]).contains("initramfs"));
+    assert_eq!(machines.files(), before);
+    machines.run("n2", "rm -r /etc/quorate/texts");
+    machines.edit_draft("n1", 7100);
+    machines.expect("setup --start later --yes", 0, &[]);
+    machines.expect_everywhere(7100);
+}
+
+#[test]
+fn a_template_stays_the_master_but_restores_no_dropped_secret() {
+    let Some(Running { machines, .. }) = &Running::new("a_template_stays_the_master", "") else { return };
+    let secret = || machines.run("n2", "quorate config get | grep ^key | cut -d'\"' -f2");
+    let first = secret();
+    machines.run("n1", "sed -i /^version/d /etc/template");
+    machines.run("n2", "quorate cluster new-secret --yes");
+    let second = secret();
+    machines.edit_draft("n2", 7100);
+    machines.run("n2", "quorate setup --start later --yes");
+    machines.play(0, &["has a secret that the cluster has replaced", "7100 -> 7000"]);
+    assert!(second != first && secret() == second);
+    for host in ["n1", "n2"] {
+        assert_eq!(machines.run(host, &format!("grep -rlF {} /etc/quorate/texts; [ $? != 2 ]", first.trim())), "");
+        assert!(!machines.file(host).unwrap().contains(first.trim()));
+    }
+}
+
+#[test]
+fn a_draft_that_was_taken_back_can_be_corrected() {
+    let service = "[[service]]\nname = \"db\"\nresource = [{ kind = \"port\", port = 8001 }]\n";
+    let Some(Running { machines, .. }) = &Running::new("a_draft_that_was_taken_back", service) else { return };
+    machines.run("n1", "quorate wait --service db --timeout 60");
+    machines.run(
+        "n1",
+        r"printf '#!/bin/sh\ncase $1 in start) exit 1 ;; stop) exit 0 ;; esac; exit 3\n' >bad; chmod 755 bad",
+    );
+    let program = format!(r#"{{ kind = "program", program = "{}/bad" }}"#, machines.0.0.display());
+    machines.run("n1", &format!("sed -i 's|8001 }}|&, {program}|' {DRAFT}"));
+    let said = machines.run("n1", "quorate setup --start later --yes 2>&1; [ $? = 1 ]");
+    assert!(unwrapped(&said).contains("was taken back. Correct it"), "{said}");
+    wait_until("db runs again", || machines.run("n2", "quorate service list").contains("running"));
+    assert!(!machines.file("n2").unwrap().contains("/bad"));
+    let draft = machines.file("n1").unwrap();
+    assert!(draft.contains("/bad") && draft.contains("\nversion = 3\n"), "{draft}");
+    machines.run("n1", &format!("sed -i 's|, {program}||; s/8001/8002/' {DRAFT}"));
+    machines.expect("setup --start later --yes", 0, &["Apply version 4"]);
+    machines.expect_everywhere(7000);
+}
