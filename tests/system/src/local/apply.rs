@@ -4,26 +4,23 @@
 //! from an operator if the disk has none. Last, the data disk is replaced.
 
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Result, bail, ensure};
 use fs_err as fs;
 use quorate::api::report::Keys;
-use quorate::base::limits::BLOB_BYTES_MAX;
 use quorate::base::{ClusterId, Key};
 use quorate::config::build::Loopback;
-use quorate::config::{Cluster as Config, DataDisk, Heuristic, Probe, blob};
+use quorate::config::{Cluster as Config, DataDisk, Heuristic, Probe};
 use quorate::disk::Unit;
 use quorate::disk::config_area::{self, COPIES};
 use quorate::disk::record::first_record;
-use quorate_lab::local::{Agent, Socket};
-use quorate_lab::wait;
-use xtask::{build, process};
+use quorate_lab::local::Agent;
+use xtask::process;
 
-/// The timeout of each condition. The measured times are printed.
-const TIMEOUT: Duration = Duration::from_secs(60);
+use super::stage::Stage;
+
 const DATA: &str = "data.img";
 const NEXT_DATA: &str = "next.img";
 const QDISK: &str = "qdisk.img";
@@ -35,21 +32,7 @@ const KEY: [u8; 32] = *b"the-first-key-of-this-run-------";
 const NEXT_KEY: [u8; 32] = *b"lab-key-that-comes-after-it-----";
 
 pub fn run() -> Result<()> {
-    let dir = tempfile::Builder::new().prefix("quorate-apply-").tempdir()?;
-    let mut stage = Stage { binary: build::local()?, dir: dir.path().into(), agents: Vec::new() };
-    let reported = stage.play();
-    if reported.is_err() {
-        for agent in &stage.agents {
-            eprintln!("--- node {}\n{}", agent.id, agent.tail(12));
-        }
-    }
-    reported
-}
-
-struct Stage {
-    binary: PathBuf,
-    dir: PathBuf,
-    agents: Vec<Agent>,
+    Stage::with(Stage::play)
 }
 
 /// A cluster of this many nodes. The quorum disk keeps the votes that it has with five nodes.
@@ -229,81 +212,6 @@ impl Stage {
                 }
             }
             Ok(true)
-        })
-    }
-
-    fn write(&self, name: &str, config: &Config) -> Result<PathBuf> {
-        let path = self.dir.join(format!("{name}.config"));
-        let mut buffer = vec![0; BLOB_BYTES_MAX];
-        match blob::encode(config, &mut buffer) {
-            Ok(bytes) => fs::write(&path, bytes)?,
-            Err(error) => bail!("{error}"),
-        }
-        Ok(path)
-    }
-
-    fn socket(&self, id: u8) -> Socket {
-        Socket(self.dir.join(format!("node{id}.socket")).to_string_lossy().into_owned())
-    }
-
-    fn start(&mut self, id: u8, config: &Path) -> Result<()> {
-        let socket = self.socket(id);
-        let args = [
-            "agent",
-            "--config",
-            &config.to_string_lossy(),
-            "--node",
-            &id.to_string(),
-            "--emulate",
-            &self.dir.to_string_lossy(),
-            "--socket",
-            &socket.0,
-            "--die-with-parent",
-            "--no-workload",
-        ];
-        let args = args.map(String::from).into();
-        let mut agent = Agent::new(id, &self.binary, args, socket, self.dir.join(format!("node{id}.log")));
-        agent.start()?;
-        self.agents.push(agent);
-        Ok(())
-    }
-
-    fn quorate(&self, id: u8, args: &[&str]) -> Result<String> {
-        let printed = process::output(Command::new(&self.binary).args(args).args(["--socket", &self.socket(id).0]))?;
-        Ok(String::from_utf8_lossy_owned(printed))
-    }
-
-    fn incarnations(&self, nodes: u8) -> Result<Vec<u32>> {
-        let incarnations = (1..=nodes).map(|id| Ok(self.socket(id).status()?.map_or(0, |status| status.incarnation)));
-        incarnations.collect()
-    }
-
-    fn wait(&mut self, what: &str, poll: impl Fn(&Stage) -> Result<bool>) -> Result<()> {
-        let begun = Instant::now();
-        wait::until(what, TIMEOUT, || Ok(poll(self)?.then_some(())))?;
-        println!("{what}: after {} ms", begun.elapsed().as_millis());
-        Ok(())
-    }
-
-    /// Waits until these nodes are in one active view with open gates, and count this many votes.
-    fn step(&mut self, what: &str, members: &[u8], votes: u32) -> Result<()> {
-        self.wait(what, |stage| {
-            let mut ids = Vec::new();
-            for &id in members {
-                let (Some(view), Some(status)) = (stage.socket(id).view()?, stage.socket(id).status()?) else {
-                    return Ok(false);
-                };
-                if !view.is_active()
-                    || view.ids() != members
-                    || status.gate_open.is_none()
-                    || status.total_votes != votes
-                {
-                    return Ok(false);
-                }
-                ids.push(view.id);
-            }
-            ids.dedup();
-            Ok(ids.len() == 1)
         })
     }
 }

@@ -3,6 +3,7 @@
 pub mod apply;
 pub mod play;
 pub mod releases;
+mod stage;
 
 #[cfg(test)]
 mod by_hand;
