@@ -67,6 +67,13 @@ impl Cluster {
 
     /// The same with the data disk of another platform. The configuration accepts its shortcomings.
     pub fn prepare_on(personality: Personality, nodes: u8, options: &Options) -> Result<Cluster> {
+        let cluster = Cluster::of(&Cluster::configuration(personality, nodes)?, options)?;
+        cluster.data.iter().try_for_each(|disk| disk.install(&personality.target()))?;
+        Ok(cluster)
+    }
+
+    /// The configuration that `prepare_on` uses.
+    pub fn configuration(personality: Personality, nodes: u8) -> Result<Config> {
         let loopback = Loopback {
             name: "my-cluster",
             id: CLUSTER_ID,
@@ -87,9 +94,7 @@ impl Cluster {
         if personality == Personality::Nvmet {
             config.fencing.persist = Demand::Preferred;
         }
-        let cluster = Cluster::of(&config, options)?;
-        cluster.data.iter().try_for_each(|disk| disk.install(&personality.target()))?;
-        Ok(cluster)
+        Ok(config)
     }
 
     /// Prepares disks, configurations and the network for any cluster. Starts no agent.
