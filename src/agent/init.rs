@@ -19,7 +19,7 @@ use super::run::{Agent, Setup};
 use super::workload::gate::{self, StaleBoot};
 use crate::api::{Exit, socket};
 use crate::base::NodeId;
-use crate::config::{Cluster, Node, blob};
+use crate::config::{Cluster, NextSecrets, Node, blob};
 use crate::drv::disk::claim::Claim;
 use crate::drv::net::rtnetlink;
 use crate::drv::os::{boot, clock, lock_file, process, program, pstore, reset};
@@ -185,6 +185,7 @@ fn daemon(options: &AgentCommand) -> CannotStart {
         harden();
         let setup = Setup {
             cluster,
+            next_secrets: read_next_secrets(&path),
             config_path: Some(path),
             node,
             boot_id,
@@ -261,6 +262,7 @@ pub fn first_process() -> ! {
             let (socket, last_words) = (socket::path(socket::NAME), pstore::last_words(cluster.id, true));
             let setup = Setup {
                 cluster,
+                next_secrets: image_config().and_then(|path| read_next_secrets(path.as_ref())),
                 config_path: None,
                 node,
                 boot_id,
@@ -286,12 +288,14 @@ pub fn first_process() -> ! {
     }
 }
 
+/// The file in the image takes precedence, because it is covered by the image's signature and the file beside it is not.
+fn image_config() -> Option<&'static str> {
+    [CONFIG_PATH, CREDENTIAL_PATH].into_iter().find(|path| Path::new(path).exists())
+}
+
 /// Reads the configuration, determines the node id, adds the addresses, and waits for devices.
 fn configure(consoles: &mut Consoles) -> Result<(Box<Cluster>, NodeId), CannotStart> {
-    // The file in the image takes precedence, because it is covered by the image's signature and the file beside it is
-    // not.
-    let path = [CONFIG_PATH, CREDENTIAL_PATH].into_iter().find(|path| Path::new(path).exists());
-    let path = path.ok_or(CannotStart::Unconfigured)?;
+    let path = image_config().ok_or(CannotStart::Unconfigured)?;
     let mut cluster = read_config(path)?;
     warn_of_mode(path);
     // Loopback always has index 1.
@@ -379,6 +383,10 @@ fn prepare(way: reset::Way) -> Result<(), CannotStart> {
 fn read_config(path: &str) -> Result<Box<Cluster>, CannotStart> {
     let bytes = fs::read(Path::new(path)).map_err(|why| CannotStart::Read(path.into(), why))?;
     blob::decode(&bytes).map(Box::new).map_err(|why| CannotStart::Blob(path.into(), why))
+}
+
+fn read_next_secrets(path: &Path) -> Option<NextSecrets> {
+    NextSecrets::in_file(&fs::read(path).ok()?)
 }
 
 fn warn_of_mode(path: &str) {

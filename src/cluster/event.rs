@@ -530,12 +530,12 @@ impl Settings {
     }
 
     /// Can a running node change from these settings to `next`? Nodes, votes, timing and data disks may differ, but
-    /// nothing that is tied to the quorum disk, a reservation key or an earlier promise.
+    /// nothing that is tied to the quorum disk, a reservation key or an earlier promise. Keys are the agent's business.
     pub fn may_become(&self, next: &Settings, me: NodeId) -> bool {
         next.config_version > self.config_version
             && next.nodes.contains(me)
             && self.cluster == next.cluster
-            && self.qdisk.map(|qdisk| qdisk.key_check) == next.qdisk.map(|qdisk| qdisk.key_check)
+            && self.qdisk.is_some() == next.qdisk.is_some()
             && (!self.shares_lun || self.data_disks.0[0] == next.data_disks.0[0])
             && self.shares_lun == next.shares_lun
             && self.fencing.may_become(next.fencing)

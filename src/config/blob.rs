@@ -9,7 +9,7 @@
 //! | 12..12+n | postcard of [`Cluster`]; for format 2 see `format_2` |
 //! | 12+n..16+n | CRC-32C of everything before it, little-endian |
 //!
-//! Bytes after that are ignored, since a blob can be in a padded file.
+//! Bytes after that are ignored, since a blob can be in a padded file, or be followed by [`super::NextSecrets`].
 
 mod format_2;
 
@@ -31,10 +31,15 @@ pub const SPARE_BYTES: usize = 128;
 const HEAD: usize = 12;
 const TAIL: usize = 4;
 
+/// The blob at the start of these bytes, by the length that it names. Nothing else is checked.
+pub fn without_padding(bytes: &[u8]) -> &[u8] {
+    let length = bytes.first_chunk::<HEAD>().map(|head| u32::from_le_bytes([head[8], head[9], head[10], head[11]]));
+    length.and_then(|length| bytes.get(..(length as usize).checked_add(HEAD + TAIL)?)).unwrap_or(bytes)
+}
+
 /// Tells blobs apart without revealing their keys. Unlike a stamp it covers every setting. Padding does not count.
 pub fn fingerprint(bytes: &[u8]) -> u64 {
-    let length = bytes.first_chunk::<HEAD>().map(|head| u32::from_le_bytes([head[8], head[9], head[10], head[11]]));
-    let blob = length.and_then(|length| bytes.get(..(length as usize).checked_add(HEAD + TAIL)?)).unwrap_or(bytes);
+    let blob = without_padding(bytes);
     Sha256::digest(blob).iter().take(size_of::<u64>()).fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 

@@ -3,7 +3,7 @@
 use super::check::{EXAMPLE_KEY, secret_key};
 use super::device::same_lun;
 use super::refusal::{CheckError, refuse};
-use super::{Cluster, DataDisk, Fencing, Node, Service, Timing};
+use super::{Cluster, DataDisk, Fencing, Format, NextSecrets, Node, Service, Timing};
 use crate::base::NodeId;
 use crate::base::limits::DATA_DISKS_MAX;
 
@@ -39,7 +39,33 @@ pub fn allowed(before: &Cluster, after: &Cluster, me: NodeId) -> Result<(), Chec
 
 /// Like [`allowed`]. `outage` is the way out for a change that needs all nodes stopped.
 pub fn allowed_or(before: &Cluster, after: &Cluster, me: NodeId, outage: &str) -> Result<(), CheckError> {
+    in_one_step(before, after, me, None, outage)
+}
+
+/// Like [`allowed`], for a node that may have been given the next secrets.
+pub fn allowed_with(
+    before: &Cluster,
+    after: &Cluster,
+    me: NodeId,
+    next: Option<&NextSecrets>,
+) -> Result<(), CheckError> {
+    in_one_step(before, after, me, next, REBOOT)
+}
+
+fn in_one_step(
+    before: &Cluster,
+    after: &Cluster,
+    me: NodeId,
+    next: Option<&NextSecrets>,
+    outage: &str,
+) -> Result<(), CheckError> {
     can_run(before, after, me, outage)?;
+    new_secrets(before, after, next)?;
+    // The present secret would travel under it. `secret_keys` has the rule for the example key.
+    let is_dropped = |key| key != before.key && Some(key) != before.previous_key && key != EXAMPLE_KEY;
+    if after.previous_key.is_some_and(is_dropped) {
+        return refuse!("cluster.previous_key"; "the cluster has dropped this secret, or never had it"; "remove it");
+    }
     if after.format < before.format {
         let format = before.format;
         return refuse!(
@@ -52,9 +78,15 @@ pub fn allowed_or(before: &Cluster, after: &Cluster, me: NodeId, outage: &str) -
     timing(&before.timing, &after.timing)
 }
 
-/// Like [`allowed`], for a configuration that the others have agreed on. They may have reached it in several steps.
-pub fn may_catch_up(before: &Cluster, after: &Cluster, me: NodeId) -> Result<(), CheckError> {
+/// Like [`allowed_with`], for a configuration that the others have agreed on, perhaps in several steps.
+pub fn may_catch_up(
+    before: &Cluster,
+    after: &Cluster,
+    me: NodeId,
+    next: Option<&NextSecrets>,
+) -> Result<(), CheckError> {
     can_run(before, after, me, REBOOT)?;
+    new_secrets(before, after, next)?;
     before.node(me).map_or(Ok(()), |own| keeps_identity(own, after))
 }
 
@@ -84,26 +116,9 @@ fn can_run(before: &Cluster, after: &Cluster, me: NodeId, outage: &str) -> Resul
             return refuse!("{path}"; "a running cluster cannot change this"; "{outage}");
         }
     }
-    if before.key != after.key && after.previous_key != Some(before.key) {
-        return refuse!(
-            "cluster.previous_key";
-            "cluster.key changes, but this is not the cluster secret in use: nodes that have not switched would be \
-             rejected";
-            "write the current cluster secret as previous_key, and remove it with a later change"
-        );
-    }
     match (&before.qdisk, &after.qdisk) {
         (None, None) => {}
-        (Some(old), Some(new)) if (&old.device, &old.label) == (&new.device, &new.label) => {
-            if old.signing_key != new.signing_key {
-                return refuse!(
-                    "qdisk.signing_key";
-                    "the quorum disk is signed with a different signing key";
-                    "keep the current signing key, or stop all nodes, format the disk with the new key, and boot them \
-                     from new images"
-                );
-            }
-        }
+        (Some(old), Some(new)) if (&old.device, &old.label) == (&new.device, &new.label) => {}
         (Some(_), Some(_)) => {
             return refuse!(
                 "qdisk";
@@ -118,6 +133,32 @@ fn can_run(before: &Cluster, after: &Cluster, me: NodeId, outage: &str) -> Resul
             "node";
             "node {me}, which was asked to apply it, is not in it";
             "apply it on another node, and shut node {me} down first"
+        );
+    }
+    Ok(())
+}
+
+/// A new cluster secret either names the present one as `previous_key`, and travels under it, or the node was given it
+/// beforehand. A new signing key is always given beforehand, because the node must accept it before it switches.
+fn new_secrets(before: &Cluster, after: &Cluster, next: Option<&NextSecrets>) -> Result<(), CheckError> {
+    // Format 2 would send them under the present secret.
+    let next = next.filter(|_| after.format > Format::Two);
+    let is_named = |key| after.key == key || after.previous_key == Some(key);
+    if !is_named(before.key) && !next.is_some_and(|next| is_named(next.key)) {
+        return refuse!(
+            "cluster.previous_key";
+            "cluster.key changes, but this is not the cluster secret in use: nodes that have not switched would be \
+             rejected";
+            "write the current cluster secret as previous_key, and remove it with a later change"
+        );
+    }
+    let (Some(old), Some(new)) = (&before.qdisk, &after.qdisk) else { return Ok(()) };
+    if old.signing_key != new.signing_key && next.is_none_or(|next| next.signing_key != new.signing_key) {
+        return refuse!(
+            "qdisk.signing_key";
+            "the quorum disk is signed with a different signing key";
+            "keep the current signing key, and let `quorate cluster new-secret` replace it; or stop all nodes, format \
+             the disk with the new key, and boot them from new images"
         );
     }
     Ok(())

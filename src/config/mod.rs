@@ -16,6 +16,7 @@ pub mod heuristic;
 pub mod hook;
 pub mod keys;
 pub mod mount;
+pub mod next_secrets;
 pub mod program;
 pub mod refusal;
 pub mod revision;
@@ -31,6 +32,7 @@ pub use console::Login;
 pub use format::Format;
 pub use heuristic::Probe;
 pub use mount::Workload;
+pub use next_secrets::NextSecrets;
 pub use refusal::CheckError;
 pub use revision::Revision;
 pub use tables::{

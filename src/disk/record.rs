@@ -96,6 +96,15 @@ pub fn verify(record: &Record, key: &Key) -> Result<(), RecordError> {
     signed.ok_or(RecordError::Tag)
 }
 
+/// Signs a record with `key` if it has the signature of `other`, and says whether it had.
+pub fn sign_again(record: &mut Record, other: &Key, key: &Key) -> bool {
+    let has_other = verify(record, other).is_ok();
+    if has_other {
+        sign(record, key);
+    }
+    has_other
+}
+
 /// The record at the start of a unit; the rest of the unit is padding.
 pub fn first_record(unit_bytes: &[u8]) -> &Record {
     unit_bytes.first_chunk().expect("a unit is never smaller than a record")

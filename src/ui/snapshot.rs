@@ -237,6 +237,8 @@ pub struct ConfigInfo {
     pub boots_with_another: bool,
     /// It changes settings that an agent takes only at its start.
     pub has_old_settings: bool,
+    /// The id of the cluster secret that the node was given for the next change.
+    pub next_secret: Option<u32>,
     /// Its copy on the quorum disk.
     pub copy: DiskCopy,
     /// An operator's next configuration, which the core gets once it is on the quorum disk.

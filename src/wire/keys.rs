@@ -1,14 +1,15 @@
 //! Selects the key for each peer while the cluster changes its key.
 //!
-//! A frame is valid if signed with the current key, the previous one, or that of the staged configuration. Which key a
-//! peer can verify depends on its configuration. A peer that has ours, active or staged, has the current key. Other
-//! peers are sent the key that they used last. Peers that have not been heard yet or for a while get all keys in turn,
-//! because they may have booted from another image.
+//! A frame is valid if signed with the current key, the previous one, or the next one: that of the staged
+//! configuration, or else the one that the node was given for a coming change. Which key a peer can verify depends on
+//! its configuration. A peer that has ours, active or staged, has the current key. Other peers are sent the key that
+//! they used last. Peers that have not been heard yet or for a while get all keys in turn, because they may have booted
+//! from another image.
 
 use crate::base::limits::NODES_MAX;
 use crate::base::{ConfigStamp, Key, NodeId};
 
-/// The current key, the previous one and the staged one.
+/// The current key, the previous one and the next one.
 pub const KEYS: usize = 3;
 /// After this many unanswered frames to a peer, the information about its key may be outdated.
 const SILENT_FRAMES: u8 = 20;
@@ -51,10 +52,9 @@ impl Keys {
         }
     }
 
-    /// Sets or clears the key of the staged configuration.
-    pub fn expect(&mut self, next: Option<Key>) {
-        let known = self.keys[..2].contains(&next);
-        let next = next.filter(|_| !known);
+    /// Sets or clears the next key. The first of these counts that is neither the current nor the previous one.
+    pub fn expect(&mut self, candidates: impl IntoIterator<Item = Key>) {
+        let next = candidates.into_iter().find(|key| !self.keys[..2].iter().flatten().any(|known| known == key));
         if self.keys[2] != next {
             for peer in self.peers.iter_mut().filter(|peer| peer.last_key == Some(2)) {
                 peer.last_key = None;
@@ -245,6 +245,18 @@ mod tests {
         pair.stage(1, 3);
         assert!((0..3).any(|_| pair.send(1)), "the first hears it by the key that both have had");
         assert!((0..3).any(|_| pair.send(0)));
+    }
+
+    #[test]
+    fn a_key_that_both_were_given_needs_no_previous_one() {
+        let mut pair = Pair::new(1, 1);
+        assert!(pair.connects());
+        // The staged configuration of an unrelated change has the current key.
+        pair.keys.iter_mut().for_each(|keys| keys.expect([key(1), key(2)]));
+        pair.keys[0].follow(stamp(2), key(2), None);
+        pair.configs[0][0] = stamp(2);
+        assert!(!pair.send(1), "the old key is refused at once");
+        assert!(pair.send(0) && pair.send(1));
     }
 
     #[test]

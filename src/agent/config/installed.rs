@@ -1,5 +1,5 @@
 //! Watches the configuration with which this node would boot. The agent never writes that file, so a change of the
-//! running cluster lasts only if somebody installs it too.
+//! running cluster lasts only if somebody installs it too. The file may also hold the next secrets.
 
 use std::io;
 use std::path::PathBuf;
@@ -7,12 +7,15 @@ use std::path::PathBuf;
 use super::config_file;
 use super::reconfigure::Blob;
 use crate::agent::worker::Worker;
-use crate::config::blob;
+use crate::config::{NextSecrets, blob};
+
+/// The fingerprint of the file, and the secrets behind its blob.
+type Contents = (u64, Option<NextSecrets>);
 
 /// The main loop's side of the thread that reads the file, which may be on a hanging disk.
 pub struct Installed {
     /// `None` in an image, whose agent cannot see the next one.
-    reads: Option<Worker<(), Option<u64>>>,
+    reads: Option<Worker<(), Option<Contents>>>,
     /// `None` if the file cannot be read.
     fingerprint: Option<u64>,
 }
@@ -23,7 +26,9 @@ impl Installed {
         let watch = |file: PathBuf| {
             let mut bytes = Box::new(Blob::new());
             Worker::start_ordinary("installed", move |()| {
-                config_file::read(&file, &mut bytes).ok().map(|()| blob::fingerprint(&bytes))
+                config_file::read(&file, &mut bytes)
+                    .ok()
+                    .map(|()| (blob::fingerprint(&bytes), NextSecrets::in_file(&bytes)))
             })
         };
         Ok(Installed { reads: file.map(watch).transpose()?, fingerprint: Some(booted) })
@@ -34,11 +39,11 @@ impl Installed {
         self.reads.iter().for_each(|reads| _ = reads.submit(()));
     }
 
-    /// Takes the result of a read.
-    pub fn collect(&mut self) {
-        if let Some(fingerprint) = self.reads.as_ref().and_then(Worker::collect) {
-            self.fingerprint = fingerprint;
-        }
+    /// Takes the result of a read. If that has succeeded, returns the next secrets of the file, which may be none.
+    pub fn collect(&mut self) -> Option<Option<NextSecrets>> {
+        let contents = self.reads.as_ref().and_then(Worker::collect)?;
+        self.fingerprint = contents.map(|(fingerprint, _)| fingerprint);
+        contents.map(|(_, secrets)| secrets)
     }
 
     /// Would the node boot with the configuration that has this fingerprint?

@@ -4,6 +4,7 @@
 //! kept here.
 
 use super::fates::{Fates, Trial};
+use super::local::Local;
 use super::refusal::{Refusal, because};
 use super::{programs, take_back};
 use crate::base::limits::BLOB_BYTES_MAX;
@@ -49,6 +50,7 @@ pub struct Configs {
     /// The services of the configuration before the active one.
     previous_services: Box<Services>,
     pub fates: Fates,
+    pub local: Local,
 }
 
 pub(super) fn encode(cluster: &Cluster, into: &mut Blob) -> Result<(), Refusal> {
@@ -73,6 +75,7 @@ impl Configs {
         Configs {
             running_fingerprint: revision.fingerprint,
             fates: Fates::new(revision),
+            local: Local::UNKNOWN,
             running: (Settings::from_cluster(cluster).stamp(), bytes),
             next: (ConfigStamp::NONE, Box::new(Blob::new())),
             next_cluster: Box::new(cluster.clone()),
@@ -115,6 +118,7 @@ impl Configs {
             // The removals of a configuration that a view names have been agreed on already.
             if node.wanted_config() != Some(Settings::from_cluster(cluster).stamp()) {
                 change::removes_only(is_off, running, cluster).map_err(because)?;
+                self.local.may_begin_format(running, cluster, is_off)?;
             }
             if !force {
                 Configs::check_services(cluster, node, running)?;
@@ -206,8 +210,8 @@ impl Configs {
         let settings = Settings::from_cluster(cluster);
         // The members have judged the way to a configuration that a view names.
         let is_agreed = node.wanted_config() == Some(settings.stamp());
-        let possible = if is_agreed { change::may_catch_up } else { change::allowed };
-        possible(running, cluster, node.id()).map_err(because)?;
+        let possible = if is_agreed { change::may_catch_up } else { change::allowed_with };
+        possible(running, cluster, node.id(), self.local.next_secrets.as_ref()).map_err(because)?;
         change::secret_keys(running, cluster).map_err(because)?;
         // A take-back must not fail because the old services were allowed only by the image that had them.
         let restores = cluster.version - 1 == running.version && cluster.services == *self.previous_services;
@@ -215,6 +219,7 @@ impl Configs {
         // It may come from a node that is no member, and has not checked this.
         if node.followed().is_some() && !is_agreed {
             change::step(running, cluster).map_err(because)?;
+            self.local.keeps_disks(running, cluster)?;
         }
         if !node.may_stage(&settings) {
             return Err(because("another configuration is already being agreed on; try again when it is active"));

@@ -30,7 +30,9 @@ impl Configs {
         node: &Node,
         running: &Cluster,
     ) -> Result<Settings, Refusal> {
-        for key in keys.all().iter().flatten() {
+        // `keys` lacks it while a staged configuration has yet another one.
+        let given = self.local.next_secrets.map(|secrets| Key::new(&secrets.key));
+        for key in keys.all().iter().flatten().chain(&given) {
             let uncovered = secrets::uncover(&mut self.incoming, key, expected);
             if let Some(cluster) = uncovered.as_ref().map_err(because)?
                 && Settings::from_cluster(cluster).stamp() == expected

@@ -8,7 +8,7 @@ use super::witness::Witness;
 use crate::base::limits::{FRAME_BYTES_MAX, NETWORKS_MAX, NODES_MAX};
 use crate::base::{ClusterId, ConfigStamp, Incarnation, NodeId, NodeSet, Nonce};
 use crate::cluster::Settings;
-use crate::config::{Address, Cluster};
+use crate::config::{Address, Cluster, NextSecrets};
 use crate::drv::net::udp::{self, Socket};
 use crate::drv::os::clock;
 use crate::trial::call::{Call, Datagram};
@@ -153,9 +153,10 @@ impl Peers {
         self.verifier.keys_mut().follow(config, own, previous);
     }
 
-    /// Sets or clears the staged configuration, whose key is accepted too.
-    pub fn expect(&mut self, next: Option<&Cluster>) {
-        self.verifier.keys_mut().expect(next.map(|next| Key::new(&next.key)));
+    /// Sets or clears the staged configuration and the next secrets, whose key is accepted too.
+    pub fn expect(&mut self, staged: Option<&Cluster>, next: Option<&NextSecrets>) {
+        let candidates = [staged.map(|staged| &staged.key), next.map(|next| &next.key)];
+        self.verifier.keys_mut().expect(candidates.into_iter().flatten().map(Key::new));
     }
 
     /// This node.

@@ -10,7 +10,7 @@ use crate::cluster::event::Event;
 use crate::cluster::leaving::Leaving;
 use crate::cluster::services::Setback;
 use crate::cluster::{Node, Settings};
-use crate::config::{Cluster, blob, change};
+use crate::config::{Cluster, NextSecrets, blob, change};
 use crate::drv::os::clock;
 use crate::ui::AgentEvent;
 use crate::ui::request::ApplyCommand;
@@ -34,8 +34,36 @@ impl Agent {
         probes.follow(cluster.qdisk.as_ref(), now.qdisk.as_ref(), emulate.as_deref());
         change::take_over(cluster, now);
         self.has_old_settings = **cluster != *now;
-        self.data_names.follow(&self.cluster);
+        self.qdisk_context.follow(&self.cluster);
+        self.expect_keys();
         self.fit_watchdog(clock::boottime_ms());
+    }
+
+    /// Follows the file with which this node would boot.
+    pub(super) fn take_installed(&mut self) {
+        let Some(secrets) = self.installed.collect() else { return };
+        // The change that uses the secrets may be installed before this agent has it.
+        if secrets.is_some() || self.installed.is(self.configs.running_fingerprint()) {
+            self.take_next_secrets(secrets);
+        }
+    }
+
+    /// Sets or clears the secrets that this node was given for the next change.
+    pub(super) fn take_next_secrets(&mut self, secrets: Option<NextSecrets>) {
+        if std::mem::replace(&mut self.configs.local.next_secrets, secrets) == secrets {
+            return;
+        }
+        if secrets.is_some() {
+            log::info!("this node was given the next secrets, and accepts them beside the present ones");
+        }
+        self.expect_keys();
+    }
+
+    /// Accepts the keys that other nodes may switch to before this one does.
+    fn expect_keys(&mut self) {
+        let secrets = self.configs.local.next_secrets.as_ref();
+        self.machine.peers.expect(self.configs.next(), secrets);
+        self.qdisk_context.keys.expect(secrets);
     }
 
     /// How far the active configuration has come on this node.
@@ -44,6 +72,7 @@ impl Agent {
             fingerprint: self.configs.running_fingerprint(),
             boots_with_another: !self.installed.is(self.configs.running_fingerprint()),
             has_old_settings: self.has_old_settings,
+            next_secret: self.configs.local.next_secrets.filter(|it| it.key != self.cluster.key).map(|it| it.id()),
             held: self.config_held_until_ms.map(|_| self.configs.next_stamp()),
             is_on_probation: self.configs.fates.is_on_probation(),
             taken_back: self.configs.fates.taken_back(),
@@ -90,19 +119,33 @@ impl Agent {
     pub(super) fn take_config_file(&mut self) {
         let Agent { node, configs, cluster, config_file, .. } = self;
         let Some((command, read)) = config_file.collect() else { return };
+        let secrets = read.as_ref().ok().and_then(|blob| NextSecrets::in_file(blob));
         let proposed = read.and_then(|blob| propose_typed(&command, blob, configs, node, cluster));
-        self.apply_typed(command, proposed);
+        self.apply_typed(command, proposed, secrets);
     }
 
     /// Processes a configuration that an operator has pasted into a console.
     pub(super) fn take_pasted_config(&mut self, command: ApplyCommand) {
         let Agent { node, configs, cluster, operator, .. } = self;
         let mut proposed = Err(because("only a serial console takes a pasted configuration; name its file"));
-        operator.consoles.take_paste(&mut |blob| proposed = propose_typed(&command, blob, configs, node, cluster));
-        self.apply_typed(command, proposed);
+        let mut secrets = None;
+        operator.consoles.take_paste(&mut |blob| {
+            secrets = NextSecrets::in_file(blob);
+            proposed = propose_typed(&command, blob, configs, node, cluster);
+        });
+        self.apply_typed(command, proposed, secrets);
     }
 
-    fn apply_typed(&mut self, command: ApplyCommand, proposed: Result<Option<Settings>, Refusal>) {
+    /// `secrets`: those behind the blob. An image gets them in this way, since its agent sees no later file.
+    fn apply_typed(
+        &mut self,
+        command: ApplyCommand,
+        proposed: Result<Option<Settings>, Refusal>,
+        secrets: Option<NextSecrets>,
+    ) {
+        if proposed.is_ok() && secrets.is_some() {
+            self.take_next_secrets(secrets);
+        }
         match proposed {
             Ok(Some(settings)) => self.apply(&settings),
             Ok(None) => log::info!("{command}: this node has that configuration already"),
@@ -166,7 +209,7 @@ impl Agent {
     /// Stages a configuration in the core, and accepts its key from peers.
     pub(super) fn stage(&mut self, settings: &Settings) {
         self.config_held_until_ms = None;
-        self.machine.peers.expect(self.configs.next());
+        self.expect_keys();
         self.step(Event::Config(settings));
     }
 

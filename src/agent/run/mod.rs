@@ -55,8 +55,8 @@ use crate::cluster::leaving::Leaving;
 use crate::cluster::plocks::report::Report;
 use crate::cluster::trace::Trace;
 use crate::cluster::{Node, Settings};
-use crate::config::Cluster;
 use crate::config::check::EXAMPLE_KEY;
+use crate::config::{Cluster, NextSecrets};
 use crate::drv::disk::claim::Claim;
 use crate::drv::dlm::OpenError;
 use crate::drv::dlm::plock::Device;
@@ -82,6 +82,8 @@ const FLOOD_PAUSE_MS: u64 = 2;
 pub struct Setup {
     /// The checked configuration.
     pub cluster: Box<Cluster>,
+    /// The secrets behind it in its file.
+    pub next_secrets: Option<NextSecrets>,
     /// The file from which the next agent will read it; `None` in an image.
     pub config_path: Option<PathBuf>,
     /// The id of this node.
@@ -135,7 +137,7 @@ pub struct Agent {
     /// The file that tells commands that this node has left.
     left_file: PathBuf,
     cluster: Box<Cluster>,
-    data_names: devices::DataNames,
+    qdisk_context: devices::QdiskContext,
     configs: Box<Configs>,
     config_area: Option<ConfigArea>,
     config_file: ConfigFile,
@@ -181,7 +183,8 @@ fn boxed<T>(make: impl FnOnce() -> T) -> Box<T> {
 impl Agent {
     /// Binds the sockets, starts the threads, and allocates all memory that the agent will ever need.
     pub fn start(setup: Setup, mut consoles: Consoles) -> io::Result<Agent> {
-        let Setup { cluster, config_path, node, boot_id, emulate, workload, socket, last_words, claims } = setup;
+        let Setup { cluster, next_secrets, config_path, node, boot_id, emulate, workload, socket, last_words, claims } =
+            setup;
         zone::follow()?;
         let nonce = Nonce(clock::random_u64());
         let peers = Peers::bind(&cluster, node, nonce).map_err(|error| io::Error::other(error.to_string()))?;
@@ -194,10 +197,10 @@ impl Agent {
         let mut resources = Resources::new(&cluster, node, emulated, Guards::new(&socket, records, emulated));
         // Rule X3. The socket comes later, because a client takes an agent that does not answer for one that hangs.
         resources.guard_first(&cluster, services::phase_of(host, !claims.is_empty()));
-        let data_names = devices::DataNames::default();
-        data_names.follow(&cluster);
+        let qdisk_context = devices::QdiskContext::default();
+        qdisk_context.follow(&cluster);
         let qdisk =
-            devices::qdisk_opener(&cluster, &data_names, node, emulate.as_deref()).map(start_qdisk).transpose()?;
+            devices::qdisk_opener(&cluster, &qdisk_context, node, emulate.as_deref()).map(start_qdisk).transpose()?;
         let lockspaces = start_lockspaces(&cluster, node, emulate.is_some());
         let probes = Probes::start(cluster.qdisk.as_ref(), emulate.as_deref())?;
         let hooks = Hooks::start(&cluster, node, directory)?;
@@ -220,8 +223,9 @@ impl Agent {
         let boot = Boot { node, nonce, boot_id, clock_s: clock::wall_clock_s(), random: clock::random_u64() };
         let workload = Workload::new(&cluster, emulate.clone(), workload, now_ms)?;
         let configs = boxed(|| Configs::new(&cluster));
-        let config_area =
-            devices::area_opener(&cluster, &data_names, node, emulate.as_deref()).map(ConfigArea::start).transpose()?;
+        let config_area = devices::area_opener(&cluster, &qdisk_context, node, emulate.as_deref())
+            .map(ConfigArea::start)
+            .transpose()?;
         let machine = Machine {
             nodes: cluster.nodes.iter().map(|node| node.id).collect(),
             incarnation: Incarnation::NONE,
@@ -273,7 +277,7 @@ impl Agent {
             left_file,
             settled_version: cluster.version,
             cluster,
-            data_names,
+            qdisk_context,
             installed: Installed::start(config_path, configs.running_fingerprint())?,
             has_old_settings: false,
             configs,
@@ -298,6 +302,8 @@ impl Agent {
         if [Some(agent.cluster.key), agent.cluster.previous_key].contains(&Some(EXAMPLE_KEY)) {
             agent.event_log.note_example_key(now_ms);
         }
+        agent.configs.local.note_versions(agent.gossip.versions());
+        agent.take_next_secrets(next_secrets);
         // There are no results yet, so the score is low. A node that may be isolated must not claim the quorum disk.
         agent.step(Event::Score(agent.score));
         Ok(agent)
@@ -341,7 +347,7 @@ impl Agent {
         self.take_plocks();
         self.take_configs();
         self.take_config_file();
-        self.installed.collect();
+        self.take_installed();
         let now_ms = clock::boottime_ms();
         let workload = &mut self.machine.workload;
         workload.turn(now_ms);
@@ -504,7 +510,10 @@ impl Agent {
                     Some(None) => self.greet(network),
                     Some(Some(Opened { from, incarnation, nonce, message })) => match &message {
                         Message::ConfigAsk { .. } | Message::ConfigChunk { .. } => self.config_frame(from, &message),
-                        Message::About { version, failures } => self.gossip.hear(from, *version, *failures),
+                        Message::About { version, failures } => {
+                            self.gossip.hear(from, *version, *failures);
+                            self.configs.local.note_versions(self.gossip.versions());
+                        }
                         Message::Padded { .. } | Message::Piece(_) => {}
                         Message::NodeFailure(failure) => self.gossip.learn(*failure),
                         message => self.step(Event::Frame { from, incarnation, nonce, message }),

@@ -30,6 +30,7 @@ impl Agent {
         if now_ms >= self.look_ms {
             self.look_ms = now_ms + LOOK_MS;
             self.installed.read_again();
+            self.configs.local.note_wwids(|index| self.machine.disks.wwid(index));
             self.look(now_ms);
         }
         let (operator, source, configs, host) = self.parts(now_ms);

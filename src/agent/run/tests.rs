@@ -24,6 +24,7 @@ impl Lone {
         cluster.nodes[0].addresses[0].port = 0;
         let (node, emulate, socket) = (cluster.nodes[0].id, Some(dir.display().to_string()), dir.join("socket"));
         let setup = Setup {
+            next_secrets: None,
             cluster,
             config_path: None,
             node,

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use rustix::io::Errno;
 
 use super::disks::{Opener, Qdisk, Target};
+use super::signing::{Signers, SigningKeys};
 use crate::agent::config::config_area::Area;
 use crate::base::{ConfigStamp, Key, NodeId, NodeSet};
 use crate::config::Cluster;
@@ -20,49 +21,56 @@ use crate::drv::disk::scan;
 use crate::drv::disk::sg::{AGENT_TIMEOUT_MS, SgDisk};
 use crate::drv::disk::{failover, multipath, qdisk};
 use crate::drv::os::boot::{DeviceName, resolve_device};
+use crate::drv::os::clock;
 use crate::scsi::{PrCommand, PrError, PrOutcome};
 
-impl Qdisk for qdisk::Qdisk {
-    fn write_slot(&mut self, slot: &Slot) -> Result<(), DiskError> {
-        Ok(qdisk::Qdisk::write_slot(self, slot)?)
-    }
-
-    fn write_header(&mut self, uuid: u128) -> Result<(), DiskError> {
-        Ok(qdisk::Qdisk::write_header(self, uuid)?)
-    }
-
-    fn read(&mut self, image: &mut Image, nodes: NodeSet) -> Result<(), DiskError> {
-        Ok(self.read_image_of(image, nodes)?)
-    }
-}
-
-/// A quorum disk in a file that represents a partition of an emulated LUN. Writes respect the reservation of that LUN.
-struct OnLun {
+/// The quorum disk.
+struct QdiskOn {
     file: qdisk::Qdisk,
-    lun: EmuDisk,
+    /// In emulation, the LUN of which the file represents a partition. Writes respect the reservation of that LUN.
+    lun: Option<EmuDisk>,
+    keys: SigningKeys,
 }
 
-impl OnLun {
+impl QdiskOn {
     fn guarded(&mut self, write: impl FnOnce(&mut qdisk::Qdisk) -> Result<(), BlockError>) -> Result<(), DiskError> {
-        match self.lun.guarded(|| write(&mut self.file)) {
+        let Some(lun) = &self.lun else { return Ok(write(&mut self.file)?) };
+        match lun.guarded(|| write(&mut self.file)) {
             Ok(written) => Ok(written?),
             Err(error) if error.raw_os_error() == Some(Errno::BADE.raw_os_error()) => Err(DiskError::Conflict),
             Err(_) => Err(DiskError::Io),
         }
     }
+
+    fn follow_keys(&mut self) -> Result<Signers, DiskError> {
+        let signers = self.keys.at(clock::boottime_ms()).ok_or(DiskError::Absent)?;
+        self.file.set_keys(signers.own.clone(), signers.other.clone());
+        Ok(signers)
+    }
 }
 
-impl Qdisk for OnLun {
+impl Qdisk for QdiskOn {
     fn write_slot(&mut self, slot: &Slot) -> Result<(), DiskError> {
+        self.follow_keys()?;
         self.guarded(|file| file.write_slot(slot))
     }
 
     fn write_header(&mut self, uuid: u128) -> Result<(), DiskError> {
+        self.follow_keys()?;
         self.guarded(|file| file.write_header(uuid))
     }
 
     fn read(&mut self, image: &mut Image, nodes: NodeSet) -> Result<(), DiskError> {
-        Qdisk::read(&mut self.file, image, nodes)
+        let signers = self.follow_keys()?;
+        self.file.read_image_of(image, nodes)?;
+        if !signers.is_retiring || image.header.is_err() || image.header_damaged {
+            return Ok(());
+        }
+        // Like a repair, this follows the read at once. If it fails, the next read tries again.
+        if !self.file.header_has_other_key() || self.guarded(qdisk::Qdisk::sign_header_again).is_ok() {
+            self.keys.note_header(clock::boottime_ms(), &signers.own);
+        }
+        Ok(())
     }
 }
 
@@ -116,37 +124,50 @@ impl Target for EmuDisk {
     }
 }
 
-/// The names of the data disks in the active configuration. The search for a quorum disk by its label skips them.
+/// The parts of the active configuration that the threads of the quorum disk follow.
 #[derive(Clone, Default)]
-pub struct DataNames(Arc<Mutex<Vec<String>>>);
+pub struct QdiskContext {
+    /// The names of the data disks. The search for a quorum disk by its label skips them.
+    data: Arc<Mutex<Vec<String>>>,
+    pub keys: SigningKeys,
+}
 
-impl DataNames {
+impl QdiskContext {
     /// Takes those of this configuration.
     pub fn follow(&self, cluster: &Cluster) {
         *self.lock() = cluster.data.iter().map(|data| data.device.as_str().into()).collect();
+        self.keys.follow(cluster);
+    }
+
+    /// `expect` with the key that signs now, and the other key that counts.
+    fn signed(&self, expect: &Expect) -> (Expect, Option<Key>) {
+        match self.keys.at(clock::boottime_ms()) {
+            Some(Signers { own, other, .. }) => (Expect { key: own, ..expect.clone() }, other),
+            None => (expect.clone(), None),
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.data.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Returns a function that locates the quorum disk. It searches again on each call.
 fn qdisk_path(
     cluster: &Cluster,
-    data: &DataNames,
+    context: &QdiskContext,
     emulate: Option<&str>,
 ) -> Option<impl FnMut() -> io::Result<PathBuf> + Send + use<>> {
     let name = cluster.qdisk.as_ref()?.device.clone();
     let dir = emulate.map(PathBuf::from);
     let emulated = emulate.map(|dir| emulated_path(dir, &name));
-    let data = data.clone();
+    let context = context.clone();
     let expect = Expect::of(cluster)?;
     Some(move || match (DeviceName::of(&name), &emulated) {
         (DeviceName::Label(_), _) => {
             // The search may block, and the main loop takes this lock.
-            let names = data.lock().clone();
-            labelled(&expect, &names, dir.as_deref())
+            let names = context.lock().clone();
+            labelled(&context.signed(&expect).0, &names, dir.as_deref())
         }
         (_, Some(path)) => Ok(path.clone()),
         (_, None) => path_of(&name),
@@ -161,24 +182,21 @@ fn lun_below(cluster: &Cluster, emulate: Option<&str>) -> Option<PathBuf> {
 /// Returns a function that opens the quorum disk; `None` if none is configured.
 pub fn qdisk_opener(
     cluster: &Cluster,
-    data: &DataNames,
+    context: &QdiskContext,
     node: NodeId,
     emulate: Option<&str>,
 ) -> Option<Opener<dyn Qdisk>> {
     let name = cluster.qdisk.as_ref()?.device.clone();
-    let mut path = qdisk_path(cluster, data, emulate)?;
+    let mut path = qdisk_path(cluster, context, emulate)?;
     let expect = Expect::of(cluster)?;
     let lun = lun_below(cluster, emulate);
-    let mut reported = None;
+    let (keys, mut reported) = (context.keys.clone(), None);
     Some(Box::new(move || {
         let found = path().inspect(|path| failover::ignore_writes_to(path));
         let file = found.and_then(|path| qdisk::Qdisk::open(&path, expect.clone()).map_err(io_error));
-        let opened = file.and_then(|file| match &lun {
-            None => Ok(Box::new(file) as Box<dyn Qdisk>),
-            Some(path) => {
-                let lun = EmuDisk::open(path, nexus_of(node))?;
-                Ok(Box::new(OnLun { file, lun }) as _)
-            }
+        let opened = file.and_then(|file| {
+            let lun = lun.as_ref().map(|path| EmuDisk::open(path, nexus_of(node))).transpose()?;
+            Ok(Box::new(QdiskOn { file, lun, keys: keys.clone() }) as Box<dyn Qdisk>)
         });
         log_once(&mut reported, "quorum disk", &name, &opened);
         opened
@@ -231,15 +249,17 @@ impl Area for KeptOn {
 /// Returns a function that opens the configuration area of the quorum disk.
 pub fn area_opener(
     cluster: &Cluster,
-    data: &DataNames,
+    context: &QdiskContext,
     node: NodeId,
     emulate: Option<&str>,
 ) -> Option<Opener<dyn Area>> {
-    let mut path = qdisk_path(cluster, data, emulate)?;
+    let mut path = qdisk_path(cluster, context, emulate)?;
     let expect = Expect::of(cluster)?;
     let lun = lun_below(cluster, emulate);
+    let context = context.clone();
     Some(Box::new(move || {
-        let area = config_area::ConfigArea::open(&path()?, expect.clone()).map_err(io_error)?;
+        let (path, (expect, other_key)) = (path()?, context.signed(&expect));
+        let area = config_area::ConfigArea::open(&path, expect).map_err(io_error)?.with_other_key(other_key);
         let lun = lun.as_ref().map(|path| EmuDisk::open(path, nexus_of(node))).transpose()?;
         Ok(Box::new(KeptOn { area, lun }) as _)
     }))

@@ -8,4 +8,5 @@ pub(super) mod key_watch;
 pub(super) mod multipath;
 mod outage;
 mod reader;
+pub(crate) mod signing;
 mod withdrawer;

@@ -47,6 +47,8 @@ pub struct ConfigArea {
     file: BlockFile,
     unit: Unit,
     expect: Expect,
+    /// A header with this signature counts too.
+    other_key: Option<Key>,
 }
 
 /// A buffer for one copy, large enough for any sector size.
@@ -59,7 +61,12 @@ impl ConfigArea {
     pub fn open(path: &Path, expect: Expect) -> Result<ConfigArea, BlockError> {
         let file = BlockFile::open(path, Access::Write)?;
         let unit = file.unit()?;
-        Ok(ConfigArea { file, unit, expect })
+        Ok(ConfigArea { file, unit, expect, other_key: None })
+    }
+
+    /// Lets a second key's signature of the header count, while the signing key is replaced.
+    pub fn with_other_key(self, other_key: Option<Key>) -> ConfigArea {
+        ConfigArea { other_key, ..self }
     }
 
     /// Checks the header before every access, because the name may refer to another disk by now.
@@ -70,7 +77,11 @@ impl ConfigArea {
         }
         let unit = &mut memory[..self.unit.bytes()];
         self.file.read_at(unit, 0)?;
-        header::identify(record::first_record(unit), self.unit, &self.expect).map_err(|_| AreaError::Header)?;
+        let header = unit.first_chunk_mut().expect("a unit is never smaller than a record");
+        if let Some(other) = &self.other_key {
+            record::sign_again(header, other, &self.expect.key);
+        }
+        header::identify(header, self.unit, &self.expect).map_err(|_| AreaError::Header)?;
         Ok(())
     }
 

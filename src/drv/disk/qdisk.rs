@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use super::block::{Access, AlignedBuf, BlockError, BlockFile};
-use crate::base::NodeSet;
+use crate::base::{Key, NodeSet};
 use crate::disk::layout::RECORD_BYTES;
 use crate::disk::{Expect, Header, Image, Slot, Unit, decode_image, header, record, slot};
 
@@ -21,6 +21,10 @@ pub struct Qdisk {
     file: BlockFile,
     unit: Unit,
     expect: Expect,
+    /// Records with this signature are read as if they had that of `expect`.
+    other_key: Option<Key>,
+    /// The header had that signature in the last read.
+    header_has_other_key: bool,
     /// Read buffer, from the header to the last record of the highest configured node.
     area: AlignedBuf,
     /// Write buffer of one [`Unit`]. The bytes after the record are zero.
@@ -37,7 +41,23 @@ impl Qdisk {
     pub fn on(file: BlockFile, expect: Expect) -> Result<Qdisk, BlockError> {
         let unit = file.unit()?;
         let area = AlignedBuf::zeroed(expect.read_len(unit));
-        Ok(Qdisk { file, unit, expect, area, record: AlignedBuf::zeroed(unit.bytes()) })
+        let record = AlignedBuf::zeroed(unit.bytes());
+        Ok(Qdisk { file, unit, expect, other_key: None, header_has_other_key: false, area, record })
+    }
+
+    /// Sets the key that signs, and another one whose signature counts while the key is replaced.
+    pub fn set_keys(&mut self, key: Key, other: Option<Key>) {
+        (self.expect.key, self.other_key) = (key, other);
+    }
+
+    /// Did the header have the signature of the other key in the last read?
+    pub fn header_has_other_key(&self) -> bool {
+        self.header_has_other_key
+    }
+
+    /// Writes the header of the last read back, with the signature of the key that signs.
+    pub fn sign_header_again(&mut self) -> Result<(), BlockError> {
+        self.file.write_at(&self.area[..self.unit.bytes()], 0)
     }
 
     /// The underlying file.
@@ -86,6 +106,13 @@ impl Qdisk {
         }
         if let Err(error) = self.file.read_at(&mut self.area, 0) {
             self.read_around_bad_sectors(error)?;
+        }
+        self.header_has_other_key = false;
+        if let Some(other) = &self.other_key {
+            for (at, unit) in self.area.chunks_exact_mut(self.unit.bytes()).enumerate() {
+                let had_other = record::sign_again(record_mut(unit), other, &self.expect.key);
+                self.header_has_other_key |= at == 0 && had_other;
+            }
         }
         decode_image(image, &self.area, self.unit, &self.expect);
         Ok(())

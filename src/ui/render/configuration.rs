@@ -129,6 +129,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
             None => json.null("taken_back")?,
         }
         json.flag("previous_key", snapshot.agent.cluster.previous_key.is_some())?;
+        json.maybe_number("next_secret", agent.config.next_secret)?;
         json.list("old_key", |list| ids(snapshot.agent.old_key, list))?;
         match snapshot.agent.refused_config {
             Some((config, why)) => json.object("refused", |json| {

@@ -5,7 +5,7 @@ use quorate::base::{ConfigStamp, Key, NodeId};
 use quorate::cluster::Settings;
 use quorate::config::build::Loopback;
 use quorate::config::console::Password;
-use quorate::config::{Cluster, DataDisk, Demand, Format, Login, blob, change, secrets};
+use quorate::config::{Cluster, DataDisk, Demand, Format, Login, NextSecrets, blob, change, secrets};
 
 fn node(id: u8) -> NodeId {
     NodeId::new(id).unwrap()
@@ -41,7 +41,7 @@ fn a_refused_change_is_named_by_its_place() {
         ("qdisk", |new| new.qdisk.as_mut().unwrap().device = "other".try_into().unwrap(), false),
         ("fencing", |new| new.fencing.abort = Demand::Preferred, true),
         ("cluster.wait_for_all", |new| new.wait_for_all = !new.wait_for_all, true),
-        ("qdisk.signing_key", |new| new.qdisk.as_mut().unwrap().signing_key[0] ^= 1, true),
+        ("qdisk.signing_key", |new| new.qdisk.as_mut().unwrap().signing_key[0] ^= 1, false),
         ("qdisk", |new| new.qdisk = None, true),
         ("node", |new| new.nodes.retain(|one| one.id != node(1)), true),
         ("node 2", |new| new.nodes[1].name = "other".try_into().unwrap(), false),
@@ -184,6 +184,44 @@ fn format_3_is_taken_only_whole_and_encrypted() {
     }
     assert!(is_taken(&good, stamp) && !is_taken(&good, ConfigStamp { version: 9, ..stamp }));
     assert!(!is_taken(blob::encode(&open, &mut [0; BLOB_BYTES_MAX]).unwrap(), stamp));
+}
+
+#[test]
+fn secrets_change_without_the_previous_one_only_on_a_node_that_was_given_them() {
+    let (before, next) = (cluster(3), NextSecrets { key: [8; 32], signing_key: [9; 32] });
+    let mut after = Cluster { version: 2, key: next.key, ..before.clone() };
+    after.qdisk.as_mut().unwrap().signing_key = next.signing_key;
+    let refusal = |after: &Cluster, next| {
+        let refusal = change::allowed_with(&before, after, node(1), Some(&next));
+        assert_eq!(change::may_catch_up(&before, after, node(1), Some(&next)), refusal);
+        refusal.err().map(|why| why.path.to_string())
+    };
+    assert_eq!((refusal(&after, next), judged(&before, &after)), (None, ("cluster.previous_key".into(), true)));
+    assert_eq!(refusal(&after, NextSecrets { key: [1; 32], ..next }).unwrap(), "cluster.previous_key");
+    assert_eq!(refusal(&after, NextSecrets { signing_key: [1; 32], ..next }).unwrap(), "qdisk.signing_key");
+    let [before, after] = [before.clone(), after].map(|cluster| Cluster { format: Format::Two, ..cluster });
+    assert!(change::allowed_with(&before, &after, node(1), Some(&next)).is_err(), "format 2 would send them");
+}
+
+#[test]
+fn a_dropped_secret_is_not_accepted_again() {
+    let again = Cluster { version: 2, previous_key: Some([6; 32]), ..cluster(3) };
+    assert_eq!(judged(&cluster(3), &again).0, "cluster.previous_key");
+    assert_eq!(judged(&Cluster { version: 1, ..again.clone() }, &again).0, "");
+}
+
+#[test]
+fn the_next_secrets_follow_a_blob_without_changing_it() {
+    let next = NextSecrets { key: [8; 32], signing_key: [9; 32] };
+    let plain = blob::encode(&cluster(3), &mut [0; BLOB_BYTES_MAX]).unwrap().to_vec();
+    let file = [&plain[..], &next.record(), &[0; 99]].concat();
+    assert_eq!((blob::decode(&file), blob::fingerprint(&file)), (Ok(cluster(3)), blob::fingerprint(&plain)));
+    assert_eq!((NextSecrets::in_file(&file), NextSecrets::in_file(&plain)), (Some(next), None));
+    for at in plain.len()..plain.len() + next.record().len() {
+        let mut bad = file.clone();
+        bad[at] ^= 1;
+        assert_eq!((NextSecrets::in_file(&bad), NextSecrets::in_file(&file[..at])), (None, None), "byte {at}");
+    }
 }
 
 #[test]

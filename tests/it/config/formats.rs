@@ -116,5 +116,5 @@ fn a_cluster_does_not_go_back_but_a_node_with_a_newer_image_follows_it() {
     let (before, me) = (Cluster { format: Format::Three, ..pinned() }, NodeId::new(1).unwrap());
     let after = Cluster { version: before.version + 1, ..pinned() };
     assert_eq!(change::allowed(&before, &after, me).unwrap_err().path, "cluster.format");
-    assert_eq!(change::may_catch_up(&before, &after, me), Ok(()));
+    assert_eq!(change::may_catch_up(&before, &after, me, None), Ok(()));
 }
