@@ -8,7 +8,7 @@ use argh::{ArgsInfo, FromArgs};
 use super::disk::check_disk::initiator;
 use super::disk::pr;
 use super::term::{finish, put_raw};
-use super::{cluster_test, fstab, ports};
+use super::{fstab, ports, witness};
 use crate::admin::change::base::Base;
 use crate::admin::change::texts::Parcel;
 use crate::api::report::{Nodes, Services};
@@ -75,7 +75,7 @@ impl ChildCommand {
             ["cluster", "test", ..] => {
                 return exit_of("start the test", Err(program::become_session("/proc/self/exe", "quorate", &args)));
             }
-            ["witness"] => return cluster_test::witness::serve(),
+            ["witness"] => return witness::serve(),
             ["on-data-disks", device] => return finish("quorate", on_data_disks(device)),
             ["names", kind] => return finish("quorate", names(kind)),
             ["guard-units", file, units] => return finish("quorate", guard_units(file, units)),

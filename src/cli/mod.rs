@@ -31,6 +31,7 @@ pub mod rhcs;
 pub mod setup;
 pub(crate) mod system;
 mod term;
+mod witness;
 
 use std::ffi::OsString;
 use std::path::Path;

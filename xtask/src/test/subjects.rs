@@ -88,7 +88,8 @@ pub const SUBJECTS: &[Subject] = &[
     },
     Subject {
         name: "cluster-test",
-        paths: "src/trial/ src/cli/cluster_test/ src/agent/net/witness tests/system/src/vm/formed/platform",
+        paths: "src/trial/ src/admin/operations/cluster_test/ src/cli/witness/ src/agent/net/witness \
+                tests/system/src/vm/formed/platform",
         tests: "vm::cluster-test vm::cluster-test-ext4",
     },
     Subject {

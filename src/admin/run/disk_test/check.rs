@@ -127,3 +127,19 @@ pub fn locate(name: &str) -> Result<PathBuf, Failure> {
 pub fn device_of(dir: PathBuf) -> PathBuf {
     Path::new("/dev").join(dir.file_name().unwrap_or_default())
 }
+
+/// Vendor, model and revision of the disk with this directory in sysfs.
+pub fn model_of(dir: Option<&Path>) -> Vec<String> {
+    let files = ["device/vendor", "device/model", "device/rev", "device/firmware_rev"];
+    files.into_iter().filter_map(|file| wwid::attribute(dir?, file)).collect()
+}
+
+/// The device, its driver, and this machine's kernel and platform.
+pub fn machine_of(path: &Path, dir: Option<&Path>) -> String {
+    let driver = |host: &Path| wwid::attribute(&host.join("scsi_host").join(host.file_name()?), "proc_name");
+    let mut parts = vec![path.display().to_string()];
+    parts.extend(dir.and_then(|dir| dir.ancestors().find_map(driver)));
+    parts.push(format!("Linux {}", rustix::system::uname().release().to_string_lossy()));
+    parts.extend(wwid::attribute(Path::new("/sys/class/dmi/id"), "sys_vendor"));
+    parts.join(", ")
+}

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rustix::io::Errno;
 
-use crate::admin::run::disk_test::check::device_of;
+use crate::admin::run::disk_test::check::{device_of, machine_of, model_of};
 use crate::api::{Exit, Failure, socket};
 use crate::base::CRC32C;
 use crate::cli::disk::pr::owned;
@@ -50,22 +50,6 @@ pub struct Device {
     /// The claims on the multipath map of which `file` is a path, or on its partitions.
     _map: Vec<BlockFile>,
     backend: Backend,
-}
-
-/// Vendor, model and revision of the disk with this directory in sysfs.
-pub fn model_of(dir: Option<&Path>) -> Vec<String> {
-    let files = ["device/vendor", "device/model", "device/rev", "device/firmware_rev"];
-    files.into_iter().filter_map(|file| wwid::attribute(dir?, file)).collect()
-}
-
-/// The device, its driver, and this machine's kernel and platform.
-pub fn machine_of(path: &Path, dir: Option<&Path>) -> String {
-    let driver = |host: &Path| wwid::attribute(&host.join("scsi_host").join(host.file_name()?), "proc_name");
-    let mut parts = vec![path.display().to_string()];
-    parts.extend(dir.and_then(|dir| dir.ancestors().find_map(driver)));
-    parts.push(format!("Linux {}", rustix::system::uname().release().to_string_lossy()));
-    parts.extend(wwid::attribute(Path::new("/sys/class/dmi/id"), "sys_vendor"));
-    parts.join(", ")
 }
 
 fn needs_force(contents: &dyn std::fmt::Display) -> Failure {

@@ -1,6 +1,6 @@
 //! `quorate disk test`, and the process that works on the disk for it.
 
-pub(in crate::cli) mod device;
+mod device;
 pub(crate) mod initiator;
 
 use argh::{ArgsInfo, FromArgs};

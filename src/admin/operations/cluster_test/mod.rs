@@ -7,26 +7,23 @@ mod examiner;
 mod gap;
 mod report;
 mod roll;
-mod site;
+pub mod site;
 mod state;
 mod trials;
-pub(super) mod witness;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use argh::{ArgsInfo, FromArgs};
 use serde_json::{Value, json};
 
 use self::dialogue::{Answer, Dialogue, Stopped};
 use self::examiner::Examiner;
 use self::report::Tally;
-use self::site::{AGENT, DIRECTORY, Site};
+use self::site::{AGENT, DIRECTORY, LEASE, Site};
 use self::state::{Entry, State};
-use super::term::finish;
-use crate::admin::voice::wrapped;
+use crate::admin::voice::{self, wrapped};
 use crate::api::report::{Health, Nodes, Status};
 use crate::api::{Exit, Failure};
 use crate::base::nearest::{Meant, nearest};
@@ -41,28 +38,6 @@ const REPORT_FILE: &str = "cluster-test.txt";
 /// The time that a script has for an answer without an action, and a node for the removal of the files.
 const SHORT_WAIT: Duration = Duration::from_secs(30);
 
-/// Test whether this platform is safe: pause, disconnect and switch off nodes and storage, while all nodes write. The
-/// command asks you for each fault, notices it, and judges. It interrupts everything, so run it before you go live.
-#[derive(FromArgs, ArgsInfo, Debug)]
-#[argh(
-    subcommand,
-    name = "test",
-    example = "quorate cluster test --only pause,network",
-    error_code(1, "a trial has failed, none has passed, or the test could not begin")
-)]
-pub struct TestCluster {
-    /// run only these trials, with commas between them: migration, backup, path, fenced-write, pause, network,
-    /// storage-cut, shutdown, last-node, storage-restart, power-loss
-    #[argh(option, arg_name = "trials")]
-    only: Vec<String>,
-    /// how long the cluster may take for a fence, or a node for its return (default: 600)
-    #[argh(option, arg_name = "seconds", default = "600")]
-    timeout: u32,
-    /// talk to a script that causes the faults, in one JSON object per line
-    #[argh(switch)]
-    json: bool,
-}
-
 impl From<Stopped> for Failure {
     fn from(_: Stopped) -> Failure {
         (Exit::No, "Stopped; nothing was done.".into())
@@ -73,44 +48,39 @@ fn cannot(what: &str) -> impl FnOnce(std::io::Error) -> Failure {
     move |why| (Exit::No, format!("Cannot {what}: {why}."))
 }
 
-impl TestCluster {
-    pub fn run(self) -> Exit {
-        finish("quorate cluster test", self.test())
-    }
-
-    fn test(&self) -> Result<Exit, Failure> {
-        let trials = chosen(&self.only)?;
-        let site = Site::learn()?;
-        let lock = lock_file::take(Path::new(LOCK)).map_err(cannot("lock the test"))?;
-        let _lock = lock.ok_or((Exit::No, "A test is already running on this node.".into()))?;
-        let mut dialogue = Dialogue::new(self.json).map_err(cannot("catch signals"))?;
-        let state = match interrupted(&site, &mut dialogue)? {
-            Some(state) => state,
-            None => {
-                await_readiness(&mut dialogue)?;
-                if !confirm(&site, &trials, "", &mut dialogue)? {
-                    return Err(Stopped.into());
-                }
-                let run = clock::random_u64() as u32;
-                State { run, saved_s: 0, waiting: trials, current: None, results: Vec::new(), ledgers: BTreeMap::new() }
+/// `only` has lists of trials. With `is_script`, a script causes the faults.
+pub fn test(only: &[String], timeout_s: u32, is_script: bool) -> Result<Exit, Failure> {
+    let trials = chosen(only)?;
+    let site = Site::learn()?;
+    let lock = lock_file::take(Path::new(LOCK)).map_err(cannot("lock the test"))?;
+    let _lock = lock.ok_or((Exit::No, "A test is already running on this node.".into()))?;
+    let mut dialogue = Dialogue::new(is_script).map_err(cannot("catch signals"))?;
+    let state = match interrupted(&site, &mut dialogue)? {
+        Some(state) => state,
+        None => {
+            await_readiness(&mut dialogue)?;
+            if !confirm(&site, &trials, "", &mut dialogue)? {
+                return Err(Stopped.into());
             }
-        };
-        let timeout = Duration::from_secs(self.timeout.into());
-        let mut examiner = Examiner::start(&site, &mut dialogue, state, timeout).map_err(cannot("call the nodes"))?;
-        let refusal = match examiner.run_all() {
-            Ok(refusal) => refusal,
-            Err(Stopped) => {
-                examiner.break_off();
-                None
-            }
-        };
-        let leftovers = examiner.clean_up();
-        let results = examiner.state.results;
-        if let Some(why) = refusal {
-            return Err((Exit::No, why));
+            let run = clock::random_u64() as u32;
+            State { run, saved_s: 0, waiting: trials, current: None, results: Vec::new(), ledgers: BTreeMap::new() }
         }
-        Ok(conclude(&site, &results, &leftovers, &mut dialogue))
+    };
+    let timeout = Duration::from_secs(timeout_s.into());
+    let mut examiner = Examiner::start(&site, &mut dialogue, state, timeout).map_err(cannot("call the nodes"))?;
+    let refusal = match examiner.run_all() {
+        Ok(refusal) => refusal,
+        Err(Stopped) => {
+            examiner.break_off();
+            None
+        }
+    };
+    let leftovers = examiner.clean_up();
+    let results = examiner.state.results;
+    if let Some(why) = refusal {
+        return Err((Exit::No, why));
     }
+    Ok(conclude(&site, &results, &leftovers, &mut dialogue))
 }
 
 fn chosen(only: &[String]) -> Result<Vec<Trial>, Failure> {
@@ -230,7 +200,7 @@ impl Examiner<'_> {
     fn await_writers(&mut self) -> Result<Option<String>, Stopped> {
         let (mark, all) = (self.mark(), self.all());
         // The witnesses of a test that was killed have to end first.
-        let do_work = self.until("all nodes to write", witness::LEASE + SHORT_WAIT, |it| it.work_since(all, &mark))?;
+        let do_work = self.until("all nodes to write", LEASE + SHORT_WAIT, |it| it.work_since(all, &mark))?;
         let own = self.site.place.checksum();
         let strays = self.roll.heard().those(|_, entry| entry.report.as_ref().is_some_and(|it| it.place != own));
         if !strays.is_empty() {
@@ -321,7 +291,7 @@ fn conclude(site: &Site, results: &[Entry], leftovers: &str, dialogue: &mut Dial
         // The exit code tells the result in any case.
         let _ = dialogue.answer(SHORT_WAIT);
     } else {
-        print!("\n{text}");
+        voice::get().put(&format!("\n{text}"));
     }
     let path = Path::new(state::LOCAL_DIRECTORY).join(REPORT_FILE);
     if !site.is_image && fs::write(&path, &text).is_ok() {

@@ -15,15 +15,13 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{SendFlags, sendto};
 use rustix::stdio::{stdin, stdout};
 
-use super::site::Site;
+use crate::admin::operations::cluster_test::site::{LEASE, Site};
 use crate::api::Exit;
 use crate::base::limits::FRAME_BYTES_MAX;
 use crate::drv::os::{clock, process};
 use crate::trial::call::{Call, Datagram, Ledger, Outcome, Report, Task, note};
 
 const REPORT_EVERY: Duration = Duration::from_millis(100);
-/// A witness ends after this time without a call.
-pub const LEASE: Duration = Duration::from_secs(15);
 /// The time for a few reports, before the machine resets.
 const LAST_REPORTS: Duration = Duration::from_millis(500);
 

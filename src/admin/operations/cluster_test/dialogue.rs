@@ -10,7 +10,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::stdio::stdin;
 use serde_json::{Value, json};
 
-use crate::cli::term::print_text;
+use crate::admin::voice;
 use crate::drv::sys;
 
 const REPEAT_EVERY: Duration = Duration::from_secs(3);
@@ -113,7 +113,7 @@ impl Dialogue {
         if self.is_script {
             emit(&json!({ "type": "text", "text": text }));
         } else {
-            print_text(text);
+            voice::say(text);
         }
     }
 
@@ -137,7 +137,7 @@ impl Dialogue {
         self.typed.clear();
         self.number += 1;
         if !self.is_script {
-            return print_text(text);
+            return voice::say(text);
         }
         let mut question = json!({ "type": "ask", "number": self.number, "action": action, "nodes": [], "text": text });
         for (name, value) in more.as_object().into_iter().flatten() {
@@ -206,7 +206,7 @@ fn is_ready(descriptors: &mut [PollFd<'_>], time: Duration) -> bool {
 
 /// The empty line ends whatever the console has begun.
 fn emit(object: &Value) {
-    println!("\n{object}");
+    voice::get().put(&format!("\n{object}\n"));
 }
 
 /// A script's answer begins with the `number` of the question. For an operator, any line but `skip` means done.

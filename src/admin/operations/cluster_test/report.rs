@@ -4,10 +4,10 @@ use std::path::Path;
 
 use super::site::{AGENT, Site};
 use super::state::Entry;
+use crate::admin::run::disk_test::check::{machine_of, model_of};
 use crate::admin::voice::wrapped;
 use crate::api::report::{DataDisk, Keys};
 use crate::base::NodeSet;
-use crate::cli::disk::check_disk::device::{machine_of, model_of};
 use crate::config::Cluster;
 use crate::drv::disk::{scan, wwid};
 use crate::drv::os::boot::resolve_device;

@@ -26,6 +26,8 @@ pub const DIRECTORY: &str = ".quorate-test";
 pub const KEPT: Duration = Duration::from_secs(24 * 3600);
 /// An agent may be slow while its machine boots.
 pub const AGENT: Client<'static> = Client::new(None).within(Duration::from_secs(10));
+/// A witness ends after this time without a call.
+pub const LEASE: Duration = Duration::from_secs(15);
 
 /// This node and its cluster.
 pub struct Site {

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 
 use rustix::fs::{Advice, fadvise};
 
-use crate::cli::cluster_test::site::{DIRECTORY, Directory, KEPT};
+use crate::admin::operations::cluster_test::site::{DIRECTORY, Directory, KEPT};
 use crate::trial::call::Ledger;
 
 const RECORD_BYTES: usize = 32;
@@ -87,7 +87,7 @@ pub fn remove(top: &Directory, run: u32) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::cluster_test::site::tests::scratch;
+    use crate::admin::operations::cluster_test::site::tests::scratch;
 
     #[test]
     fn every_missing_or_changed_record_counts() {

@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 use rustix::fs::{major, minor};
 use rustix::io::Errno;
 
+use crate::admin::operations::cluster_test::site::{AGENT, Directory, Site};
 use crate::api::report::{Keys, Status};
 use crate::base::{Incarnation, PrKey};
-use crate::cli::cluster_test::site::{AGENT, Directory, Site};
 use crate::cli::disk::pr;
 use crate::drv::disk::block::{Access, AlignedBuf, BlockFile};
 use crate::drv::os::boot::resolve_device;
@@ -121,7 +121,7 @@ pub fn attempt(site: &Site, top: &Directory, tell: impl FnOnce(Outcome)) -> Resu
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::cluster_test::site::tests::scratch;
+    use crate::admin::operations::cluster_test::site::tests::scratch;
 
     #[test]
     fn a_device_without_the_content_of_the_block_is_never_written() {
