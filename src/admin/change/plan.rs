@@ -11,12 +11,15 @@ use crate::admin::machines::survey::{Survey, digest, node_of};
 use crate::admin::prepare::goal::{DraftFate, Goal};
 use crate::admin::prepare::system;
 use crate::admin::prepare::wishes::Wishes;
+use crate::admin::text::file::INSTALLED;
 use crate::admin::text::source::SOURCE;
 use crate::cluster::Settings;
 use crate::cluster::votes::{expected, quorum, votes_of};
 use crate::config::{Cluster, Revision, change};
 
 const INSTALL: &str = "quorate child install-config\n";
+/// The compiled configuration under the name that it has in an image.
+const CREDENTIAL: &str = "/etc/quorate/quorate.cred";
 const ALLOWED: &str = "/etc/quorate/allowed";
 
 /// A configuration, and the machines that are to have it.
@@ -158,6 +161,21 @@ impl<'a> Change<'a> {
             let is_untidy = self.boot_files(machine).is_none() && !self.has_tidy_texts(machine);
             (is_due(machine) && is_untidy).then(|| INSTALL.into())
         });
+    }
+
+    /// A node that boots an image fetches a change from its peers, but nobody can write its boot files from here.
+    pub fn prepare_images(&self, plan: &mut Plan) {
+        let images = self.cluster.nodes.iter().filter(|node| self.goal.source.has_only_a_console(node));
+        let names = images.map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ");
+        if names.is_empty() || self.boots_with_it(&self.machines[0]) {
+            return;
+        }
+        plan.on(0, &format!("Write {CREDENTIAL}"), Action::Run, format!("cp -p {INSTALLED} {CREDENTIAL}"));
+        plan.warn(format!(
+            "The image of {names} keeps its old configuration. Put {CREDENTIAL} of {} into that image afterwards; see \
+             /usr/share/doc/quorate/guide/images.md.",
+            self.machines[0].name()
+        ));
     }
 
     fn boot_files(&self, machine: &Survey) -> Option<String> {

@@ -65,7 +65,7 @@ impl Hosts {
 
     /// Surveys the remaining nodes of a configuration. Returns the sentences about those that do not answer.
     pub fn add_nodes(&mut self, given: &[String], cluster: &Cluster, source: &Source, plan: &mut Plan) -> Vec<String> {
-        let mut hosts: Vec<String> = self.missing(cluster).into_iter().map(|node| login(source, node)).collect();
+        let mut hosts: Vec<String> = self.missing(cluster).into_iter().filter_map(|node| login(source, node)).collect();
         hosts.retain(|host| !given.contains(host) && !self.tried.contains(host));
         self.tried.extend(hosts.iter().cloned());
         let mut absent = Vec::new();
@@ -289,11 +289,14 @@ impl Hosts {
     }
 }
 
-/// The `[USER@]HOST` of a node.
-pub fn login(source: &Source, node: &Node) -> String {
+/// The `[USER@]HOST` of a node. `None` for one that boots an image, and so has only a console.
+pub fn login(source: &Source, node: &Node) -> Option<String> {
+    if source.has_only_a_console(node) {
+        return None;
+    }
     let resolves = || block_on(Machine::local().run(&format!("getent hosts {}", quote(&node.name)), 30)).is_ok();
     let host = source.note(&format!("ssh {}", node.name)).or_else(|| resolves().then_some(&node.name));
-    host.map_or(node.addresses[0].ip.to_string(), String::from)
+    Some(host.map_or(node.addresses[0].ip.to_string(), String::from))
 }
 
 /// `systemctl disable` also deletes aliases and the link to a unit in another directory, and disables the units of

@@ -34,5 +34,5 @@ pub(crate) fn settings() -> String {
 
 /// The command that deletes the texts, which have the cluster's secret, and the drafts of interrupted writes.
 pub(crate) fn source() -> String {
-    format!("cd /etc/quorate; rm -rf texts dropped-secrets *.new draft-*.toml {SOURCE}~ {SOURCE}; sync")
+    format!("cd /etc/quorate; rm -rf texts dropped-secrets *.cred *.new draft-*.toml {SOURCE}~ {SOURCE}; sync")
 }

@@ -2,7 +2,7 @@
 
 use super::forget;
 use super::quiesce::{self, Quiesce};
-use super::session::{Options, Session, Stop, find_node};
+use super::session::{Options, Session, Stop, find_node, refusal_of_console};
 use crate::admin::machines::step::{Action, Plan, Step};
 use crate::admin::machines::survey::Survey;
 use crate::admin::prepare::wishes::Wishes;
@@ -34,6 +34,9 @@ pub fn remove(options: Options<'_>, node: &str) -> Result<String, Stop> {
         Err(is_unknown) => return finish_removal(session).map(|()| is_unknown),
     };
     check_removal(&session.cluster, &node)?;
+    if session.consoles.iter().any(|name| node.name == **name) {
+        return Err(refusal_of_console(&node.name).into());
+    }
     session.source.edit(&|tables| delete_node(tables, &session.cluster, &node));
     session.off.retain(|off| node.name != **off);
     let setup = Wishes { is_off: vec![node.name.to_string()], ..Wishes::default() };

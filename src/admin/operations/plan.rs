@@ -157,6 +157,7 @@ impl Planner<'_> {
             }
             self.change.propose(self.options, plan);
             self.change.install(&|_| true, plan);
+            self.change.prepare_images(plan);
         });
         self.joiners().copy_lines(plan);
         self.prepare_mount(plan);

@@ -5,7 +5,7 @@ use std::path::Path;
 use smol::block_on;
 
 use super::quiesce::{self, Quiesce};
-use super::session::{Options, Stop, names_of_off, refusal_of_missing};
+use super::session::{Options, Stop, names_of_off, refusal_of_console, refusal_of_missing};
 use crate::admin::change::running;
 use crate::admin::machines::hosts::login;
 use crate::admin::machines::lock::{Lock, NoLock};
@@ -15,8 +15,9 @@ use crate::admin::machines::survey::{FACT, Survey};
 use crate::admin::run::report::Report;
 use crate::admin::run::rolling::{Errand, Round, Task, node_name};
 use crate::admin::text::source::{SOURCE, Source};
+use crate::admin::wait::Wait;
 use crate::api::report::{NodeState, Nodes, Services};
-use crate::api::{Client, Exit};
+use crate::api::{Client, Exit, Failure};
 use crate::base::sort_short;
 use crate::config::{Cluster, Node};
 use crate::drv::net::udp;
@@ -38,7 +39,7 @@ pub fn in_turn(
         |script: &str| Errand { doing: "running the command".into(), script: script.into(), input: Vec::new() };
     let before = before.into_iter().map(errand).collect();
     let task = Task { reboots, before, timeout_s, is_off: nodes.off.clone(), done: Vec::new() };
-    roll(options, &nodes.cluster, nodes.machines.iter().collect(), task)?;
+    roll(options, &nodes.cluster, nodes.machines.iter().collect(), &nodes.consoles, task)?;
     Ok("Done.".to_owned() + &nodes.kept_away())
 }
 
@@ -47,6 +48,8 @@ struct Reached {
     machines: Vec<Machine>,
     /// The names of the nodes that are off.
     off: Vec<String>,
+    /// The names of the running nodes that boot an image. An operator has to restart those.
+    consoles: Vec<String>,
     cluster: Box<Cluster>,
     locks: Vec<Lock>,
     /// The machines that have no turn, and are only locked.
@@ -60,7 +63,7 @@ impl Reached {
         let cluster = running::fetch(Client::new(None), None).map_err(Stop::Failure)?;
         let off = names_of_off(options.is_off, &cluster, &online_nodes()?)?;
         let source = Source(std::fs::read_to_string(SOURCE).unwrap_or_default());
-        let mut machines = Vec::new();
+        let (mut machines, mut consoles) = (Vec::new(), Vec::new());
         for host in hosts {
             machines.push(Machine::connect(host).map_err(String::from)?);
         }
@@ -68,10 +71,14 @@ impl Reached {
             let mut awake: Vec<_> = cluster.nodes.iter().filter(|it| !off.iter().any(|off| it.name == **off)).collect();
             sort_short(&mut awake, |node| is_local(node));
             for node in awake {
-                machines.push(reach(node, &source)?);
+                if source.has_only_a_console(node) {
+                    consoles.push(node.name.to_string());
+                } else {
+                    machines.push(reach(node, &source)?);
+                }
             }
         }
-        let mut reached = Reached { machines, off, cluster, locks: Vec::new(), bystanders: Vec::new() };
+        let mut reached = Reached { machines, off, consoles, cluster, locks: Vec::new(), bystanders: Vec::new() };
         if !options.consent.dry_run {
             // This also waits for the step of an interrupted command, during which a node may have no agent.
             reached.locks = reached.machines.iter().map(lock).collect::<Result<_, _>>()?;
@@ -144,7 +151,8 @@ fn reach(node: &Node, source: &Source) -> Result<Machine, String> {
     if is_local(node) {
         return Ok(Machine::local());
     }
-    Machine::connect(&login(source, node)).map_err(|why| match why {
+    let host = login(source, node).ok_or_else(|| refusal_of_console(&node.name))?;
+    Machine::connect(&host).map_err(|why| match why {
         NoAccess::Absent(why) => format!("{why} {}", refusal_of_missing(&node.name)),
         NoAccess::Refused(why) => why,
     })
@@ -161,7 +169,14 @@ fn check_users(cluster: &Cluster, machines: &[&Machine]) -> Result<(), String> {
     plan.problems.pop().map_or(Ok(()), |problem| Err(problem.text))
 }
 
-fn roll(options: Options<'_>, cluster: &Cluster, machines: Vec<&Machine>, task: Task) -> Result<(), Stop> {
+fn roll(
+    options: Options<'_>,
+    cluster: &Cluster,
+    machines: Vec<&Machine>,
+    consoles: &[String],
+    task: Task,
+) -> Result<(), Stop> {
+    let timeout_s = task.timeout_s;
     if !task.reboots {
         check_users(cluster, &machines)?;
     }
@@ -172,10 +187,30 @@ fn roll(options: Options<'_>, cluster: &Cluster, machines: Vec<&Machine>, task: 
     };
     let (round, report) = (Round::plan(cluster, machines, task).map_err(Stop::Failure)?, options.consent.report());
     report.say("plan", &format!("{what} {}, in this order.", round.names().join(", ")));
+    if !consoles.is_empty() {
+        report.say("plan", &format!("Before that, you reboot {} at the console.", consoles.join(", ")));
+    }
     let each = "Each node in turn unmounts the shared storage, and its services move.".to_owned();
     report.downtime(&[vec![each], round.losses()].concat());
     options.consent.obtain().map_err(Stop::Ending)?;
-    round.run(&report).map_err(|(exit, why)| Stop::Ending((exit, why)))
+    for name in consoles {
+        reboot_by_console(name, timeout_s, &report).map_err(Stop::Ending)?;
+    }
+    round.run(&report).map_err(Stop::Ending)
+}
+
+/// Asks for the reboot, and waits until the node is a member again.
+fn reboot_by_console(name: &str, timeout_s: u64, report: &Report) -> Result<(), Failure> {
+    let incarnation = || -> Result<Option<u32>, Failure> {
+        let nodes: Nodes = Client::new(None).report()?;
+        Ok(nodes.machines().find(|node| node.name == name && node.member).and_then(|node| node.incarnation))
+    };
+    let (before, mut wait) = (incarnation()?, Wait::new(name, timeout_s));
+    report.say("progress", &format!("Type `reboot` on the console of {name} now."));
+    while incarnation()?.is_none_or(|now| Some(now) == before) {
+        wait.pause("waiting for its reboot")?;
+    }
+    Ok(())
 }
 
 /// `quorate cluster upgrade`.
@@ -202,13 +237,14 @@ pub fn upgrade(
     if !due.is_empty() {
         let (before, is_off) = (vec![install(&packages)], nodes.off.clone());
         let task = Task { reboots, before, timeout_s, is_off, done };
-        roll(options, &nodes.cluster, due, task)?;
+        roll(options, &nodes.cluster, due, &[], task)?;
     }
     let words = match nodes.off.join(", ") {
         off if off.is_empty() => format!("All nodes run {}.", package),
         off => format!("The nodes run {}, except {off}. Run this command again when {off} is back.", package),
     };
-    Ok(words + &nodes.kept_away())
+    let images = nodes.consoles.iter().map(|name| format!("\n{name} boots an image, and needs one of this version."));
+    Ok(words + &images.collect::<String>() + &nodes.kept_away())
 }
 
 /// A .deb or an .rpm.

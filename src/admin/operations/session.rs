@@ -92,6 +92,11 @@ pub(crate) fn refusal_of_missing(name: &str) -> String {
     format!("{name} does not answer. Start it. If its machine is off and stays off, add `--is-off {name}`.")
 }
 
+/// The refusal for a running node that boots an image, where a command needs every node's shell.
+pub(crate) fn refusal_of_console(name: &str) -> String {
+    format!("{name} boots an image, and has no login. Type `poweroff` on its console, and add `--is-off {name}`.")
+}
+
 pub(crate) struct Session {
     pub consent: Consent,
     pub hosts: Hosts,
@@ -101,6 +106,8 @@ pub(crate) struct Session {
     pub source: Source,
     /// The names of the nodes that were not surveyed.
     pub off: Vec<String>,
+    /// The names of the nodes that boot an image, and are not said to be off. Only the configuration reaches them.
+    pub consoles: Vec<String>,
     pub plan: Plan,
     goal: Goal,
     /// A failure only keeps the configuration from being changed.
@@ -123,13 +130,17 @@ impl Session {
         _ = base::await_quiet(Client::new(None));
         let hosts = Hosts::survey(further, Visit { locks: !consent.dry_run, before, more }, &mut plan)?;
         let (cluster, source) = own_knowledge(&hosts.surveys[0])?;
-        let (off, goal) = (Vec::new(), Goal::default());
-        let mut session = Session { consent, hosts, cluster, source, off, plan, goal, base: Ok(None) };
+        let (off, consoles, goal) = (Vec::new(), Vec::new(), Goal::default());
+        let mut session = Session { consent, hosts, cluster, source, off, consoles, plan, goal, base: Ok(None) };
         let mut absent = session.add_nodes(further);
         session.find_base();
         // The cluster may have got nodes while this machine was off.
         absent.extend(session.add_nodes(further));
-        session.off = session.hosts.missing(&session.cluster).iter().map(|node| node.name.to_string()).collect();
+        for node in session.hosts.missing(&session.cluster) {
+            let is_said_off = options.is_off.iter().any(|word| node.is_named(word));
+            let is_image = session.source.has_only_a_console(node) && !is_said_off;
+            if is_image { &mut session.consoles } else { &mut session.off }.push(node.name.to_string());
+        }
         session.check_nodes(options.is_off, further, absent)?;
         session.review()?;
         Ok(session)
@@ -212,6 +223,10 @@ impl Session {
 
     /// Shows the plan. Returns false if it is empty.
     pub fn show(&mut self) -> Result<bool, Stop> {
+        // This plan has to know the mounts of each node, unlike a change of the configuration.
+        if self.goal.cluster.is_none() && !self.plan.is_refused() {
+            self.consoles.iter().for_each(|name| self.plan.refuse(refusal_of_console(name)));
+        }
         self.review()?;
         if self.plan.steps.is_empty() {
             return Ok(false);

@@ -71,7 +71,8 @@ fn refusal(name: &str, visit: &Visit, is_said_off: bool) -> Option<String> {
 }
 
 fn visit(node: &Node, before: &Cluster, source: &Source) -> Result<Visit, String> {
-    let link = Machine::connect(&login(source, node))?;
+    let host = login(source, node).ok_or("It boots an image: type `poweroff` on its console.")?;
+    let link = Machine::connect(&host)?;
     let machine = match block_on(survey::everything(&link, "", "")) {
         Ok(facts) => Survey::parse(link.name(), &facts),
         Err(why) => return Ok(Visit::Hangs(why)),

@@ -4,9 +4,9 @@
 
 use super::edit::{edit, set_value};
 use super::meta_data;
-use crate::config::Cluster;
 use crate::config::schema::text;
 use crate::config::show::KEY_SET;
+use crate::config::{Cluster, Node};
 
 /// The path of the text on every node.
 pub const SOURCE: &str = "/etc/quorate/cluster.toml";
@@ -25,6 +25,11 @@ impl Source {
     pub(crate) fn note(&self, key: &str) -> Option<&str> {
         let start = format!("# setup: {key} = ");
         self.0.lines().find_map(|line| line.strip_prefix(&start)).map(str::trim)
+    }
+
+    /// Whether a note says that nobody can log in to this node, as with one that boots an image.
+    pub(crate) fn has_only_a_console(&self, node: &Node) -> bool {
+        self.note(&format!("ssh {}", node.name)) == Some("none")
     }
 
     /// Replaces a note, or adds it below the others.

@@ -33,7 +33,7 @@ impl Coordinator {
         }
         let coordinator = cluster.nodes.iter().find(|it| it.id.get() == id)?;
         print_error(format_args!("Asking the coordinator, {}.", coordinator.name));
-        match Machine::connect(&login(&source, coordinator)) {
+        match Machine::connect(&login(&source, coordinator)?) {
             Ok(machine) => Some(Coordinator(machine)),
             Err(why) => {
                 print_error(format_args!("{}", String::from(why)));

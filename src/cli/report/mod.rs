@@ -151,7 +151,7 @@ impl ReportCommand {
 pub(super) fn other_nodes(cluster: &Cluster) -> Vec<String> {
     let source = Source(fs::read_to_string(SOURCE).unwrap_or_default());
     let others = cluster.nodes.iter().filter(|node| !node.addresses.iter().any(|address| udp::is_local(address.ip)));
-    others.map(|node| login(&source, node)).collect()
+    others.filter_map(|node| login(&source, node)).collect()
 }
 
 /// The agent's configuration, or else the installed one, which may lack a node that was added since.

@@ -214,3 +214,20 @@ fn a_draft_that_was_taken_back_can_be_corrected() {
     machines.expect("setup --start later --yes", 0, &["Apply version 4"]);
     machines.expect_everywhere(7000);
 }
+
+#[test]
+fn a_node_with_only_a_console_gets_a_change_from_its_peers() {
+    let Some(Running { machines, .. }) = &Running::new("a_node_with_only_a_console", "") else { return };
+    fs::write(machines.0.0.join("n2/login"), "touch /etc/visited").unwrap();
+    machines.run("n1", &format!("echo '# setup: ssh n2 = none' >>{DRAFT}"));
+    machines.edit_draft("n1", 7100);
+    let output = machines.expect("setup --yes", 0, &["The image of n2 keeps its old configuration"]);
+    assert!(!output.contains("is skipped"), "{output}");
+    machines.run("n1", "quorate config diff --running /etc/quorate/quorate.cred");
+    for command in ["cluster stop", "node remove n2", "cluster destroy my-cluster"] {
+        machines.expect(&format!("{command} --yes"), 1, &["Type `poweroff` on its console"]);
+        machines.expect(&format!("{command} --yes --is-off n2"), 1, &["n2 is not off"]);
+    }
+    assert!(!machines.0.0.join("n2/visited").exists());
+    machines.run("n2", "quorate config show --running | grep 'max_pause_ms = 7100'");
+}
