@@ -15,6 +15,8 @@ pub enum Guarding {
     Restore,
     /// As `Restore`, and it fails for as long as a program has a device open for writing (rule X6).
     RestoreAfterRepair,
+    /// As `Restore`, but only for the devices of this resource and of the later ones (rule X9).
+    RestoreRest,
 }
 
 impl Guarding {
@@ -23,7 +25,7 @@ impl Guarding {
         matches!(self, Guarding::Release | Guarding::ReleaseForRepair)
     }
 
-    /// Does the operation raise them?
+    /// Does the operation raise all of them?
     pub const fn restores(self) -> bool {
         matches!(self, Guarding::Restore | Guarding::RestoreAfterRepair)
     }

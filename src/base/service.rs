@@ -42,6 +42,11 @@ macro_rules! index_set {
                 $set(1 << index)
             }
 
+            /// The indices below this one.
+            pub fn below(end: usize) -> $set {
+                (0..end).collect()
+            }
+
             /// Is it in the set?
             pub const fn contains(self, index: usize) -> bool {
                 self.0 >> index & 1 == 1
@@ -283,7 +288,7 @@ pub enum State {
     Found,
     /// The resources are being started.
     Starting,
-    /// All resources were started.
+    /// All resources were started, except perhaps the optional ones.
     Running,
     /// The resources are being stopped.
     Stopping,
@@ -363,7 +368,7 @@ pub enum Record {
     /// No member is known to have run it.
     #[default]
     Untried,
-    /// All its resources have passed a check on some member.
+    /// All its needed resources have passed a check on some member.
     HasRun,
     /// It has been running on this node for a day.
     RunsForADay,
@@ -376,7 +381,7 @@ pub struct ServiceReport {
     pub state: State,
     /// A start or a stop is in flight. In the state `Unknown` it is the stop of an outdated service in its way.
     pub busy: bool,
-    /// In the state `Running`: a resource has passed no check since its start, its failure, or an operator's request.
+    /// In the state `Running`: a needed resource has passed no check since its start, its failure, or a request.
     /// In a repair: not all devices are released yet.
     pub awaits_check: bool,
     /// Why the node could not start it now. The owner reports this too, and keeps the service until it is moved.
@@ -403,7 +408,8 @@ pub struct ServiceReport {
     pub overdue: Option<u8>,
     /// The first started resource whose file system is marked as having errors. No decision depends on it.
     pub error_mark: Option<u8>,
-    /// Trouble that is told, and that is no failure so far (rule S11). No decision of another node depends on it.
+    /// Trouble that is told, and that is no failure of the service so far (rules S11 and S15). No decision of another
+    /// node depends on it.
     pub warning: Option<Failure>,
     /// Set while the node holds resources that it has only found.
     pub finding: Option<Finding>,
@@ -438,6 +444,11 @@ impl ServiceReport {
         ServiceReport { state: State::Found, has_writer: false, obstacle: None, finding: Some(finding), ..self }
     }
 
+    /// Rule S14: does the node keep the first resources, while it stops the others for a change?
+    pub fn keeps_a_part(&self) -> bool {
+        self.was_here && self.state == State::Unknown && self.obstacle == Some(Obstacle::OldConfig)
+    }
+
     /// Does the node hold only a stray copy?
     pub fn is_stray(&self) -> bool {
         self.finding.is_some_and(|finding| !finding.exclusive)
@@ -452,11 +463,6 @@ impl ServiceReport {
     pub fn is_partly_up(&self) -> bool {
         let has_failed = matches!(self.obstacle, Some(Obstacle::Failed(it)) if it.operation == Operation::Start);
         has_failed && self.give_ups > 0 && self.state == State::Starting
-    }
-
-    /// Has the last start on this standby failed?
-    pub fn has_failed_start(&self) -> bool {
-        self.warning.is_some_and(|warning| warning.operation == Operation::Start)
     }
 
     /// The data disk that the service lacks there.

@@ -191,10 +191,13 @@ fn service_faults(service: &ServiceStatus<'_>, emit: Emit<'_>) {
     if !service.failed_recently_on().is_empty() {
         emit(Trouble::ServiceFault.after(0).of_service(index));
     }
-    let owner_warns = service.owner().is_some_and(|owner| service.report(owner).warning.is_some());
+    let owner_warns = service.owner().is_some_and(|owner| service.warning(owner).is_some());
     if owner_warns && service.condition() == Condition::Running {
         // The freeze of a backup must page nobody.
         emit(Trouble::ServiceDown.after(START_MS).of_service(index).outage());
+    }
+    if !service.optional_fails_on().is_empty() {
+        emit(Trouble::OptionalResource.after(BRIEF_MS).of_service(index));
     }
     if !service.nodes_with(|report| report.error_mark.is_some()).is_empty() {
         emit(Trouble::FileSystemErrors.after(0).of_service(index));
@@ -217,7 +220,7 @@ fn standbys(service: &ServiceStatus<'_>, emit: Emit<'_>) {
         return;
     }
     let grace_of = |node| match service.obstacle(node) {
-        None => match service.report(node).warning? {
+        None => match service.warning(node)? {
             // The probe is repeated, and will be an obstacle if it has no answer either.
             Failure { operation: Operation::Probe, fault: Fault::TimedOut, .. } => Some(PLANNED_MS),
             _ => Some(BRIEF_MS),

@@ -87,6 +87,7 @@ troubles! {
     Locks, "locks", Degraded, "POSIX locks are near a limit";
     Standby, "standby", Degraded, "a standby node could not take over a service";
     ServiceFault, "service-fault", Degraded, "a service has failed recently";
+    OptionalResource, "optional-resource", Degraded, "an optional resource of a service fails";
     StrayCopy, "stray-copy", Degraded, "a service also runs outside the cluster's control";
     NotApart, "not-apart", Degraded, "two services that must stay apart run on one node";
     OldCopy, "old-copy", Degraded, "a service of an earlier configuration does not stop";
@@ -117,10 +118,11 @@ const _: () = assert!(Trouble::ALL.len() <= u64::BITS as usize, "`Troubles` has 
 
 impl Trouble {
     /// The kinds whose subjects are the positions of services.
-    pub(super) const OF_SERVICES: [Trouble; 7] = [
+    pub(super) const OF_SERVICES: [Trouble; 8] = [
         Trouble::ServiceDown,
         Trouble::Unguarded,
         Trouble::ServiceFault,
+        Trouble::OptionalResource,
         Trouble::NotApart,
         Trouble::FileSystemErrors,
         Trouble::FstabFailsBoot,

@@ -297,6 +297,12 @@ pub const fn remedy(trouble: Trouble) -> Remedy {
              restart window.",
             "alerts.md",
         ),
+        Trouble::OptionalResource => (
+            "See `quorate service list`. After the fix: `quorate service start NAME`",
+            "The service itself runs, and stays on its node. The resource is restarted alone, with growing pauses. \
+             This alert clears automatically when the resource has run for the service's restart window.",
+            "alerts.md",
+        ),
         Trouble::Unguarded => (
             "Mount and repair nothing here. `quorate events` on this node says why.",
             "A node blocks all writes to the devices of the services that it does not own. That has failed, so a \

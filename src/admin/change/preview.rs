@@ -4,10 +4,12 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::api::report::{Nodes, ServiceState, Services};
+use crate::cluster::services::spec::ServiceSpec;
 use crate::config::Cluster;
-use crate::config::service::{Kind, Required, Service, in_network};
+use crate::config::service::{Kind, Required, Resource, Service, in_network};
 use crate::drv::net::rtnetlink;
 use crate::resource::{ocf, required};
+use crate::ui::messages::Plain;
 
 /// One sentence for each service that the change affects. `present` is their state now.
 pub fn preview(running: &Cluster, next: &Cluster, present: &Services) -> Vec<String> {
@@ -85,13 +87,17 @@ fn effect(old: &Service, new: &Service, index: usize, next: &Cluster, present: &
     let rival = next.services.iter().take(index).enumerate().find(|(at, other)| {
         (new.apart_from.contains(*at) || other.apart_from.contains(index)) && owner_of(other, present) == Some(owner)
     });
-    let mut effects = Vec::new();
+    let (mut effects, kept) = (Vec::new(), kept(old, new, next, present));
     if changed {
-        effects.push(format!("restarted, because its resources change (it runs on {owner})"));
+        effects.push(restart(old, new, kept, owner));
     }
-    let mut resources = old.resources.iter().zip(new.resources.iter());
-    if !changed && resources.any(|(old, new)| new.check.is_some() && old.check != new.check) {
-        effects.push("tested with its new check, without a restart".into());
+    let mut resources = old.resources.iter().zip(new.resources.iter()).take(if changed { kept } else { usize::MAX });
+    if resources.any(|(old, new)| new.check.is_some() && old.check != new.check) {
+        effects.push(format!("tested with its new check{}", if changed { "" } else { ", without a restart" }));
+    }
+    let is_needed_now = |(old, new): (Resource, Resource)| old.optional && !new.optional;
+    if !changed && old.resources.iter().zip(new.resources.iter()).any(is_needed_now) {
+        effects.push("restarted or moved if a resource fails that is no longer optional".into());
     }
     if rank.is_none() && !new.nodes.is_empty() {
         effects.push(format!("stopped on {owner}, which is no longer listed, and moved if a listed node can run it"));
@@ -106,7 +112,35 @@ fn effect(old: &Service, new: &Service, index: usize, next: &Cluster, present: &
     (!effects.is_empty()).then(|| format!("{when}will be {}{others}", effects.join(", and ")))
 }
 
-/// A sentence for each running service that the change would restart with a resource that this machine lacks. The agent
+/// Rule S14: the number of first resources that the owner keeps active. An agent of 0.2.0 keeps none.
+fn kept(old: &Service, new: &Service, next: &Cluster, present: &Services) -> usize {
+    let version = present.named(&new.name).and_then(|state| state.owner_version.as_deref());
+    if version.is_none_or(|version| version.starts_with("0.2.")) {
+        return 0;
+    }
+    ServiceSpec::of(old, next).common_prefix(&ServiceSpec::of(new, next))
+}
+
+/// What the owner does about a change of the resources behind the `kept` ones.
+fn restart(old: &Service, new: &Service, kept: usize, owner: &str) -> String {
+    if kept == 0 {
+        return format!("restarted, because its resources change (it runs on {owner})");
+    }
+    let names = |service: &Service| {
+        let rest = service.kinds().skip(kept).filter(|kind| !matches!(kind, Kind::Requires(_)));
+        rest.map(|kind| Plain(&kind).to_string()).collect::<Vec<_>>().join(", ")
+    };
+    match (names(old).as_str(), names(new).as_str()) {
+        ("", "") => "changed without a restart".into(),
+        ("", started) => format!("changed without a restart: {owner} starts {started}"),
+        (stopped, "") => format!("changed without a restart: {owner} stops {stopped}"),
+        (stopped, started) => {
+            format!("restarted in part: {owner} stops {stopped}, starts {started}, and keeps the earlier resources")
+        }
+    }
+}
+
+/// A sentence for each running service that the change would give a needed resource that this machine lacks. The agent
 /// knows all other reasons for which a service could not start again.
 pub fn missing_resources(running: &Cluster, next: &Cluster, present: &Services, nodes: &Nodes) -> Vec<String> {
     let sentence = |new: Service| {
@@ -117,13 +151,17 @@ pub fn missing_resources(running: &Cluster, next: &Cluster, present: &Services, 
         }
         let path = gained(&old, &new).find_map(|kind| missing_here(&kind, &new))?;
         let (name, node) = (&new.name, &here.name);
+        if kept(&old, &new, next, present) == old.kinds().count() {
+            return Some(format!("Service {name} would fail with its new resource: {node} has no {path}."));
+        }
         Some(format!("Service {name} would be stopped on {owner}, and could not start again: {node} has no {path}."))
     };
     next.services.iter().filter_map(sentence).collect()
 }
 
 fn gained<'a>(old: &'a Service, new: &'a Service) -> impl Iterator<Item = Kind> + 'a {
-    new.kinds().filter(|kind| old.kinds().all(|old| old != *kind))
+    let needed = new.resources.iter().filter(|resource| !resource.optional).map(|resource| resource.kind);
+    needed.filter(|kind| old.kinds().all(|old| old != *kind))
 }
 
 /// The script, unit, mount or network that a resource needs, if this machine and the service's mounts lack it.

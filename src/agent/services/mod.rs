@@ -18,6 +18,7 @@ use crate::base::limits::SERVICES_MAX;
 use crate::base::{DiskSet, NodeId, ServiceId};
 use crate::cluster::event::{Action, Event};
 use crate::cluster::services::Supervised;
+use crate::cluster::services::spec::ServiceSpec;
 use crate::config::service::{Kind, Required, Resource, Service};
 use crate::config::{Cluster, defaults};
 use crate::drv::os::clock;
@@ -65,7 +66,7 @@ impl Resources {
             guarded_for: None,
             mounts_are_under_way: false,
         });
-        cluster.services.iter().for_each(|service| resources.define(service));
+        cluster.services.iter().for_each(|service| resources.define(service, cluster));
         if !emulated {
             // Otherwise the generator goes on guarding the units of the file, which is safe.
             let _ = unit::take_over_guards();
@@ -87,7 +88,7 @@ impl Resources {
         for supervised in all {
             let id = supervised.spec.id;
             if self.index(id).is_none_or(|index| self.services[index].1 != supervised.spec.digest) {
-                cluster.services.get(id).into_iter().for_each(|service| self.define(service));
+                cluster.services.get(id).into_iter().for_each(|service| self.define(service, cluster));
             }
             if let Some(runner) = self.runners.iter_mut().find(|runner| runner.service == id) {
                 (runner.is_starting, runner.is_forgotten) = (supervised.is_starting, supervised.is_forgotten);
@@ -105,7 +106,7 @@ impl Resources {
         while let Some(index) = self.runners.iter().position(|runner| cluster.services.get(runner.service).is_none()) {
             self.remove(index);
         }
-        cluster.services.iter().for_each(|service| self.define(service));
+        cluster.services.iter().for_each(|service| self.define(service, cluster));
         self.reload_systemd();
     }
 
@@ -136,7 +137,7 @@ impl Resources {
     }
 
     /// Adds a service, or replaces the one with its name.
-    fn define(&mut self, service: Service) {
+    fn define(&mut self, service: Service, cluster: &Cluster) {
         self.guarded_for = None;
         let (index, entry) = (self.index(service.id()), (service.clone(), service.digest()));
         if let Some(index) = index {
@@ -144,7 +145,8 @@ impl Resources {
             if old.resources_digest() == service.resources_digest() {
                 return;
             }
-            self.runners[index].clear();
+            let kept = ServiceSpec::of(&old, cluster).common_prefix(&ServiceSpec::of(&service, cluster));
+            self.runners[index].clear_from(kept);
             self.update_drop_ins(&old);
         } else {
             self.runners.push(Runner::new(service.id()));

@@ -74,10 +74,11 @@ impl Runner {
         Runner { service, ..Runner::default() }
     }
 
-    /// Forgets the resources, which are stopped. Others take their places.
-    pub fn clear(&mut self) {
+    /// Forgets the resources from this one on, which are stopped. Others take their places.
+    pub fn clear_from(&mut self, first: usize) {
         self.abandon();
-        (self.memories, self.ports) = Default::default();
+        self.memories[first..].fill_with(Memory::default);
+        self.ports[first..].fill_with(|| None);
     }
 
     /// Binds the ports that are not bound yet. A probe reports one that is taken.

@@ -216,7 +216,7 @@ impl Services {
             }
             if let Some(warning) = new.warning
                 && new.warning != old.warning
-                && warning.operation != Operation::Start
+                && (warning.operation != Operation::Start || spec.is_optional(warning))
             {
                 effects.log(ServiceEvent::Warned(spec.id, from, warning));
             }

@@ -47,7 +47,7 @@ impl Overview<'_> {
     }
 
     fn stays_on(&self, service: usize, new: &ServiceSpec, owner: NodeId) -> bool {
-        self.specs[service].is_unchanged(new) && new.rank(owner).is_some()
+        !self.specs[service].is_restarted_by(new) && new.rank(owner).is_some()
     }
 
     /// A reason that keeps the service from starting on every node.
@@ -108,7 +108,7 @@ impl Overview<'_> {
         self.report(service, node).obstacle.filter(|obstacle| match *obstacle {
             Obstacle::Failed(failure) => {
                 let old = self.specs[service].resources.get(usize::from(failure.resource));
-                old.is_some_and(|old| new.resources.iter().any(|it| it.digest == old.digest))
+                old.is_some_and(|old| new.resources.iter().any(|it| it.digest == old.digest && !it.optional))
             }
             Obstacle::NoDisk(disk) => new.disks.contains(disk.into()),
             Obstacle::OldConfig => self.specs[service].is_unchanged(new),

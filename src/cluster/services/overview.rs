@@ -180,6 +180,26 @@ impl Overview<'_> {
         self.view.members.iter().filter(|node| self.report(service, *node).state == State::Unknown).collect()
     }
 
+    /// The members that repeat a probe of the service's volumes or mounts, because it has had no answer.
+    pub(super) fn probing_mounts(&self, service: usize) -> NodeSet {
+        let last_mount = self.specs[service].those(|resource| resource.exclusive).last();
+        let is_probing = |node: &NodeId| {
+            let ServiceReport { obstacle, warning, .. } = self.report(service, *node);
+            obstacle == Some(Obstacle::Probing) && warning.is_some_and(|it| Some(it.resource.into()) <= last_mount)
+        };
+        self.view.members.iter().filter(is_probing).collect()
+    }
+
+    /// A member's warning, if it is about a resource that the service needs.
+    pub fn needed_warning(&self, service: usize, node: NodeId) -> Option<Failure> {
+        self.report(service, node).warning.filter(|warning| !self.specs[service].is_optional(*warning))
+    }
+
+    /// Rule S15: a member's warning, if it is about an optional resource.
+    pub fn optional_warning(&self, service: usize, node: NodeId) -> Option<Failure> {
+        self.report(service, node).warning.filter(|warning| self.specs[service].is_optional(*warning))
+    }
+
     /// The members that hold resources of the service, or are unsure.
     pub(super) fn may_hold(&self, service: usize) -> NodeSet {
         self.holders(service).union(self.unsure(service))
@@ -307,7 +327,9 @@ impl Overview<'_> {
         (0..self.specs.len()).filter(move |other| {
             let report = self.report(*other, node);
             *other != service
-                && ((report.state.holds() && !report.is_stray()) || self.plan.orders[*other] == Order::Run(node))
+                && ((report.state.holds() && !report.is_stray())
+                    || report.keeps_a_part()
+                    || self.plan.orders[*other] == Order::Run(node))
         })
     }
 

@@ -7,7 +7,7 @@ use super::placement::{OwnRequest, Wish, decide};
 use super::rules::{RunPermit, may_run};
 use crate::base::directives::{Directive, Flags, ServiceRequest, Verb};
 use crate::base::limits::SERVICES_MAX;
-use crate::base::service::{Obstacle, Order, Plan, Record, ServiceReport, State};
+use crate::base::service::{Obstacle, Operation, Order, Plan, Record, State};
 use crate::base::{Directives, NodeId, NodeSet, ServiceSet};
 
 /// When a cluster starts, the first node that is up waits this long for the others. It would get all services
@@ -39,12 +39,7 @@ fn booting(service: usize, overview: &Overview<'_>) -> NodeSet {
 /// Rule V4: before its first start, a service's disk is most likely still in use where an operator has prepared it. So
 /// that start also waits for a repeated probe of its volumes and mounts.
 fn awaits_first_probes(service: usize, overview: &Overview<'_>) -> bool {
-    let last_mount = overview.specs[service].those(|resource| resource.exclusive).last();
-    let is_probing = |node| {
-        let ServiceReport { obstacle, warning, .. } = overview.report(service, node);
-        obstacle == Some(Obstacle::Probing) && warning.is_some_and(|it| Some(it.resource.into()) <= last_mount)
-    };
-    !overview.has_run(service) && overview.holders(service).is_empty() && overview.view.members.iter().any(is_probing)
+    !overview.has_run(service) && overview.holders(service).is_empty() && !overview.probing_mounts(service).is_empty()
 }
 
 impl Planner {
@@ -206,7 +201,10 @@ fn failed_standby(service: usize, overview: &Overview<'_>) -> Option<NodeId> {
     if recorded.is_some_and(|node| overview.view.members.contains(node)) || !overview.has_run(service) {
         return recorded;
     }
-    let has_failed = |node: &NodeId| overview.report(service, *node).has_failed_start();
+    let has_failed = |node: &NodeId| {
+        let warning = overview.needed_warning(service, *node);
+        warning.is_some_and(|warning| warning.operation == Operation::Start)
+    };
     overview.view.members.iter().filter(is_unrepaired).find(has_failed).or(recorded)
 }
 

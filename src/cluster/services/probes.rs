@@ -53,7 +53,7 @@ impl Probes {
 
     pub fn finding(&self, spec: &ServiceSpec) -> Option<Finding> {
         let resource = self.exclusive.first().or(self.found.first())? as u8;
-        let gap = spec.all().without(spec.requirements()).without(self.found).first();
+        let gap = spec.needed().without(spec.requirements()).without(self.found).first();
         let in_order = gap.is_none() || gap > self.found.last();
         Some(Finding { resource, exclusive: !self.exclusive.is_empty(), confirmed: self.rounds >= 2, in_order })
     }

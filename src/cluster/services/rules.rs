@@ -4,7 +4,7 @@
 use super::overview::{Overview, may_start};
 use crate::base::directives::Flags;
 use crate::base::service::{Obstacle, Order, ServiceReport, State};
-use crate::base::{NodeId, NodeSet};
+use crate::base::{NodeId, NodeSet, ResourceSet};
 
 /// The proof that `may_run` has agreed. Nothing else makes an order to run.
 pub(super) struct RunPermit(NodeId);
@@ -105,6 +105,47 @@ pub(super) fn may_adopt(overview: &Overview<'_>, service: usize, node: NodeId) -
 /// under that view starts nothing before a later one, whose planner sees the repair.
 pub(super) fn may_repair(overview: &Overview<'_>, service: usize, node: NodeId) -> bool {
     overview.behind().is_empty() && is_free_for(overview, service, node).is_ok()
+}
+
+/// S14: may the owner start these resources, which a change has added? Its order does not say so: `may_stay` waits for
+/// no probe, and looks at no taint.
+pub(super) fn may_gain(
+    overview: &Overview<'_>,
+    service: usize,
+    owner: NodeId,
+    gains: ResourceSet,
+) -> Result<(), Blocked> {
+    let spec = &overview.specs[service];
+    let others = overview.view.members.without(NodeSet::of(owner));
+    // V7
+    let with_late_writes = overview.tainted(service).intersection(others);
+    if !with_late_writes.is_empty() && !gains.intersection(spec.writers()).is_empty() {
+        return Err(Blocked::Tainted(with_late_writes));
+    }
+    // V2 and V4
+    let mut silent = overview.unsure(service);
+    if !gains.intersection(spec.with_devices()).is_empty() {
+        silent = silent.union(overview.probing_mounts(service));
+    }
+    if !silent.intersection(others).is_empty() {
+        return Err(Blocked::Unsure(silent));
+    }
+    let finders = overview.holders(service).intersection(others);
+    if !finders.is_empty() {
+        return Err(Blocked::Held(finders));
+    }
+    Ok(())
+}
+
+/// S14: would the owner wait long for these gained resources? A stray is soon stopped. But a mount on another node is
+/// stopped only when the service has no owner, and a tainted node is the only one that may write.
+pub(super) fn must_yield(overview: &Overview<'_>, service: usize, owner: NodeId, gains: ResourceSet) -> bool {
+    let has_mounted = |node| {
+        let finding = overview.report(service, node).finding;
+        finding.is_some_and(|finding| finding.exclusive && gains.contains(finding.resource.into()))
+    };
+    overview.view.members.without(NodeSet::of(owner)).iter().any(has_mounted)
+        || matches!(may_gain(overview, service, owner, gains), Err(Blocked::Tainted(_)))
 }
 
 /// V1, V4 and V7: no other node has a resource of the service, or a write on its way.

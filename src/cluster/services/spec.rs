@@ -3,9 +3,10 @@
 use heapless::Vec;
 
 use crate::base::limits::RESOURCES_MAX;
+use crate::base::service::Failure;
 use crate::base::{DiskSet, NodeId, ResourceSet, ServiceId, ServiceSet};
 use crate::config::service::{CheckCommand, Kind, PREFERRED_MAX, Resource, Service};
-use crate::config::{Cluster, Timing, defaults};
+use crate::config::{Cluster, Timing};
 
 /// A service. Fields without a comment of their own are described at [`Service`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -32,8 +33,11 @@ pub struct ResourceSpec {
     pub role: Role,
     /// A probe may answer `Outcome::FoundExclusive`.
     pub exclusive: bool,
+    pub optional: bool,
     /// See `Kind::digest`.
     pub digest: u32,
+    /// See `Kind::settings_digest`.
+    pub settings_digest: u32,
     /// See `CheckCommand::digest`; 0 without a `check`.
     pub check_digest: u32,
     pub start_ms: u32,
@@ -53,26 +57,31 @@ pub enum Role {
     Requirement,
 }
 
+impl ResourceSpec {
+    fn of(resource: &Resource) -> ResourceSpec {
+        let Resource { ref kind, ref check, optional, start_ms, stop_ms, check_ms, check_timeout_ms, .. } = *resource;
+        ResourceSpec {
+            role: match kind {
+                Kind::Requires(_) => Role::Requirement,
+                _ if kind.is_endpoint() => Role::Endpoint,
+                _ => Role::Writer,
+            },
+            exclusive: resource.is_exclusive(),
+            optional,
+            digest: kind.digest(),
+            settings_digest: kind.settings_digest(),
+            check_digest: check.as_ref().map_or(0, CheckCommand::digest),
+            start_ms,
+            stop_ms,
+            check_ms,
+            check_timeout_ms,
+        }
+    }
+}
+
 impl ServiceSpec {
     /// Extracts it from a checked configuration.
     pub fn of(service: &Service, cluster: &Cluster) -> ServiceSpec {
-        let resource =
-            |Resource { ref kind, ref check, start_ms, stop_ms, check_ms, check_timeout_ms, exclusive, .. }| {
-                ResourceSpec {
-                    exclusive: exclusive.unwrap_or_else(|| defaults::exclusive(kind)) || matches!(kind, Kind::Lvm(_)),
-                    role: match kind {
-                        Kind::Requires(_) => Role::Requirement,
-                        _ if kind.is_endpoint() => Role::Endpoint,
-                        _ => Role::Writer,
-                    },
-                    digest: kind.digest(),
-                    check_digest: check.as_ref().map_or(0, CheckCommand::digest),
-                    start_ms,
-                    stop_ms,
-                    check_ms,
-                    check_timeout_ms,
-                }
-            };
         ServiceSpec {
             id: service.id(),
             digest: service.digest(),
@@ -86,7 +95,7 @@ impl ServiceSpec {
             }),
             restarts: service.restarts,
             restart_window_ms: service.restart_window_ms,
-            resources: service.resources.iter().map(resource).collect(),
+            resources: service.resources.iter().map(|resource| ResourceSpec::of(&resource)).collect(),
         }
     }
 
@@ -94,6 +103,26 @@ impl ServiceSpec {
     pub(super) fn is_unchanged(&self, other: &ServiceSpec) -> bool {
         let identity = |spec: &ServiceSpec| (spec.id, spec.resources_digest, spec.resources.len());
         identity(self) == identity(other)
+    }
+
+    /// Rule S14: the number of first resources that both have, and that a change to `next` leaves active. Requirements
+    /// are never active, so they alone count as none.
+    pub fn common_prefix(&self, next: &ServiceSpec) -> usize {
+        let pairs = self.resources.iter().zip(&next.resources);
+        let count = pairs.take_while(|(old, new)| old.settings_digest == new.settings_digest).count();
+        if ResourceSet::below(count).is_subset(self.requirements()) { 0 } else { count }
+    }
+
+    /// Does a change to `next` stop a needed resource, and then have to start one?
+    pub fn is_restarted_by(&self, next: &ServiceSpec) -> bool {
+        let kept = ResourceSet::below(self.common_prefix(next));
+        let stops = !self.needed().without(self.requirements()).is_subset(kept);
+        stops && !next.needed().is_subset(kept)
+    }
+
+    /// Has the resource of this failure `optional = true`?
+    pub fn is_optional(&self, failure: Failure) -> bool {
+        self.resources.get(usize::from(failure.resource)).is_some_and(|resource| resource.optional)
     }
 
     /// The longest time that its stop may take, including a start that has to end first.
@@ -109,6 +138,19 @@ impl ServiceSpec {
 
     pub(super) fn all(&self) -> ResourceSet {
         self.those(|_| true)
+    }
+
+    /// The resources without which the service does not run.
+    pub(super) fn needed(&self) -> ResourceSet {
+        self.those(|resource| !resource.optional)
+    }
+
+    pub(super) fn optional(&self) -> ResourceSet {
+        self.those(|resource| resource.optional)
+    }
+
+    pub(super) fn writers(&self) -> ResourceSet {
+        self.those(|resource| resource.role == Role::Writer)
     }
 
     /// The resources that may have a guarded device (rule X1).

@@ -48,10 +48,15 @@ impl Supervisor {
             // Rule S2: beside a healthy owner a stray gets one attempt. It gets more when it bars a fail-over.
             let bars_a_failover =
                 |service| overview.stuck_strays(service).contains(cx.me) && overview.needs_a_place(service);
+            service.into_iter().for_each(|service| instance.poll_gains(overview, service, cx.me));
+            let must_yield = service.is_some_and(|service| instance.must_yield(overview, service, cx.me));
+            let next = cx.specs.iter().find(|spec| spec.id == instance.spec.id);
             let duty = match order {
                 _ if system == System::ShuttingDown || instance.stopped_here => Duty::Stop,
                 _ if is_frozen(instance.spec.id, cx) => Duty::Freeze,
                 _ if abandons => Duty::Stop,
+                _ if must_yield => Duty::Stop,
+                None if let Some(next) = next => Duty::Shed(instance.spec.common_prefix(next)),
                 None | Some(Order::Stop) => Duty::Stop,
                 Some(Order::Run(owner)) if owner == cx.me && cx.may_start() => Duty::Run,
                 Some(Order::Run(owner)) if owner != cx.me && service.is_some_and(bars_a_failover) => Duty::Stop,
@@ -60,6 +65,7 @@ impl Supervisor {
             };
             match order {
                 None => instance.was_here |= instance.is_owned(),
+                _ if must_yield || instance.is_yielding => instance.was_here = true,
                 Some(Order::Run(_)) => instance.was_here = false,
                 Some(Order::Stop | Order::Keep) => {}
             }
@@ -68,9 +74,11 @@ impl Supervisor {
             };
             let stays_stopped = cx.view.directives.of(instance.spec.id).flags.contains(Flags::STOPPED);
             let may_repair = || cx.may_start() && service.is_some_and(|it| rules::may_repair(overview, it, cx.me));
-            instance.poll_repair(stays_stopped && duty != Duty::Stop, may_repair, cx, effects);
+            let is_stopped = matches!(duty, Duty::Stop | Duty::Shed(_));
+            instance.poll_repair(stays_stopped && !is_stopped, may_repair, cx, effects);
             instance.poll(duty, obstacle(instance, system, cx), &has_successor, cx, effects);
-            let is_unwanted = service.is_none_or(|service| overview.is_unwanted_on(service, cx.me));
+            instance.is_yielding = (must_yield || instance.is_yielding) && instance.state() == State::Stopping;
+            let is_unwanted = must_yield || service.is_none_or(|service| overview.is_unwanted_on(service, cx.me));
             if is_unwanted || system == System::ShuttingDown || instance.stopped_here {
                 instance.note_planned_stop();
             }
@@ -79,7 +87,7 @@ impl Supervisor {
         let fault_ms =
             self.outdated_fault_ms.map(|fault_ms| if cx.lost_disks.is_empty() { fault_ms } else { cx.now_ms });
         self.outdated_fault_ms = fault_ms.filter(|fault_ms| !is_over(*fault_ms));
-        self.follow_config(cx);
+        self.follow_config(cx, effects);
     }
 
     /// True once the services have to be stopped because another node may run them (rule V5). Addresses and ports end
@@ -97,13 +105,14 @@ impl Supervisor {
         self.unleased_since_ms.is_some_and(|since_ms| cx.now_ms - since_ms >= cx.timing.max_disk_stall_ms.into())
     }
 
-    /// Gives each service the view's definition, as soon as it holds nothing by another one.
-    fn follow_config(&mut self, cx: &Context<'_>) {
+    /// Gives each service the view's definition, as soon as it holds nothing that only another one has.
+    fn follow_config(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) {
         if self.config_version == cx.view.config.version {
             return;
         }
         let has_ended = |instance: &Instance| is_outdated(instance, cx) && !instance.state().holds();
-        let ended = || self.instances.iter().filter(|instance| has_ended(instance) && instance.is_tainted());
+        let has_let_go = |instance: &Instance| has_ended(instance) || instance.has_shed_a_writer();
+        let ended = || self.instances.iter().filter(|instance| has_let_go(instance) && instance.is_tainted());
         let fault_ms = ended().map(Instance::fault_ms).fold(self.outdated_fault_ms, Option::max);
         let before_ms = self.outdated_fault_ms.map_or(0, |_| self.outdated_taint_ms);
         // A changed service keeps its own taint, so it need not tie later services to this node for its whole window.
@@ -116,7 +125,8 @@ impl Supervisor {
         self.instances.retain(|it| it.state().holds() || cx.specs.iter().any(|spec| spec.id == it.spec.id));
         for spec in cx.specs {
             match self.instance(spec.id) {
-                Some(instance) if instance.spec.is_unchanged(spec) => instance.follow(spec),
+                Some(instance) if instance.spec.is_unchanged(spec) => instance.follow(spec, cx, effects),
+                Some(instance) if instance.has_shed(cx) => instance.carry_over(spec, cx, effects),
                 Some(instance) if has_ended(instance) => {
                     instance.redefine(spec);
                     instance.inherit_taint(fault_ms);
@@ -155,10 +165,15 @@ impl Supervisor {
     /// The report on a service of the view's configuration. Its state is `Unknown` for as long as this node may hold a
     /// resource of it under an outdated definition, whatever the name.
     pub fn report(&self, spec: &ServiceSpec, system: System, cx: &Context<'_>) -> ServiceReport {
-        match self.instances.iter().find(|instance| instance.spec.id == spec.id && instance.gained.is_empty()) {
+        match self.instances.iter().find(|instance| instance.spec.id == spec.id && !instance.awaits_outdated()) {
+            // Rule S14: it never had the resource that another member has found, so the two are in no conflict.
+            Some(it) if it.is_yielding => {
+                ServiceReport { busy: true, obstacle: Some(Obstacle::OldConfig), ..ServiceReport::default() }
+            }
             Some(it) if it.spec.is_unchanged(spec) => {
                 let report = it.report(obstacle(it, system, cx), cx.now_ms);
-                ServiceReport { warning: report.warning.or(recorded_failure(it, cx)), ..report }
+                let needed = report.warning.filter(|warning| !spec.is_optional(*warning));
+                ServiceReport { warning: needed.or(recorded_failure(it, cx)).or(report.warning), ..report }
             }
             // The outdated definition is stuck or frozen, and an operator has to see that.
             Some(old) if matches!(old.state(), State::Stuck | State::Running) => {
@@ -166,7 +181,8 @@ impl Supervisor {
             }
             _ => {
                 let busy = self.makes_way_for(spec.id, cx);
-                ServiceReport { busy, obstacle: Some(Obstacle::OldConfig), ..ServiceReport::default() }
+                let was_here = self.instances.iter().any(|it| it.spec.id == spec.id && it.kept().is_some());
+                ServiceReport { busy, was_here, obstacle: Some(Obstacle::OldConfig), ..ServiceReport::default() }
             }
         }
     }
@@ -199,7 +215,7 @@ fn is_outdated(instance: &Instance, cx: &Context<'_>) -> bool {
 /// Why this node can neither run nor probe the service.
 pub(super) fn obstacle(instance: &Instance, system: System, cx: &Context<'_>) -> Option<Obstacle> {
     match (system, cx.lost_disk(&instance.spec)) {
-        _ if !instance.gained.is_empty() => Some(Obstacle::OldConfig),
+        _ if instance.awaits_outdated() => Some(Obstacle::OldConfig),
         (System::ShuttingDown, _) => Some(Obstacle::ShuttingDown),
         (System::Up | System::RootFails, Some(disk)) => Some(Obstacle::NoDisk(disk)),
         (System::RootFails, None) => {

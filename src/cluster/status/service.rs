@@ -158,9 +158,30 @@ impl<'a> ServiceStatus<'a> {
         self.failed_on().union(departed.iter().map(|(node, _)| *node).collect())
     }
 
+    /// A member's warning about a resource that it needs.
+    pub fn warning(&self, node: NodeId) -> Option<Failure> {
+        self.overview?.needed_warning(self.index, node)
+    }
+
+    /// A member's warning about one of its optional resources.
+    pub fn optional_warning(&self, node: NodeId) -> Option<Failure> {
+        self.overview?.optional_warning(self.index, node)
+    }
+
+    /// The members that warn of a resource that it needs.
+    pub fn warned_on(&self) -> NodeSet {
+        self.nodes_with(|_| true).iter().filter(|node| self.warning(*node).is_some()).collect()
+    }
+
+    /// Rule S15: the listed members on which an optional resource has failed, or would.
+    pub fn optional_fails_on(&self) -> NodeSet {
+        let counts = |node: &NodeId| self.obstacle(*node) != Some(Obstacle::NotListed);
+        self.nodes_with(|_| true).iter().filter(counts).filter(|node| self.optional_warning(*node).is_some()).collect()
+    }
+
     /// Has a `check` program failed on its owner, which lets the service run so far?
     pub fn fails_its_check(&self) -> bool {
-        let warning = self.owner().and_then(|owner| self.report(owner).warning);
+        let warning = self.owner().and_then(|owner| self.warning(owner));
         warning.is_some_and(|warning| matches!(warning.fault, Fault::CheckFailed(_) | Fault::CheckMissing))
     }
 

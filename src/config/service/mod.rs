@@ -203,6 +203,11 @@ impl Kind {
         if let Kind::Address { address, .. } = self { digest(address) } else { digest(self) }
     }
 
+    /// CRC-32C of the resource with all its settings. It is restarted when this changes.
+    pub fn settings_digest(&self) -> u32 {
+        digest(self)
+    }
+
     /// The name under which a node must allow the resource, if it can run code. A mount can, by covering a system
     /// directory.
     pub fn approval(&self) -> Option<&str> {

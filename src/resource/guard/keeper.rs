@@ -118,7 +118,10 @@ impl Keeper {
         let Ok(Some(request)) = requests::receive(connection.as_fd(), RecvFlags::empty()) else { return };
         let _ = root::follow();
         let verdict = match request {
-            Request::Verify(id, _) | Request::Release(id) | Request::Restore { service: id, .. } => {
+            Request::Verify(id, _)
+            | Request::Release(id, _)
+            | Request::Restore { service: id, .. }
+            | Request::RestoreRest(id, _) => {
                 // A request of an operation that was killed must not undo that of a later one.
                 let is_wanted = || requests::receive::<()>(connection.as_fd(), RecvFlags::DONTWAIT).is_ok();
                 let Some(verdict) = self.service(id).serve(id, request, &self.guards, || self.wishes(), is_wanted)
@@ -130,7 +133,9 @@ impl Keeper {
             }
             Request::HasClaim(id) if self.guards.table.find(id).is_some_and(|entry| entry.has_claim()) => Verdict::Done,
             Request::HasClaim(_) => Verdict::Held(String::new()),
-            Request::WasRefused(id) => self.service(id).refusal().map_or(Verdict::Done, Verdict::Overlaps),
+            Request::WasRefused(id, position) => {
+                self.service(id).refusal(position).map_or(Verdict::Done, Verdict::Overlaps)
+            }
             Request::Look => {
                 self.round();
                 Verdict::Done

@@ -44,7 +44,8 @@ fn may_have_devices(cx: &Context<'_>) -> bool {
 
 /// Rule X7: true if the devices of this resource are another service's, whose mounts a stop must leave alone.
 pub fn is_anothers(cx: &Context<'_>) -> bool {
-    may_have_devices(cx) && matches!(ask(Request::WasRefused, cx), Verdict::Overlaps(_))
+    may_have_devices(cx)
+        && matches!(ask(|service| Request::WasRefused(service, cx.task.resource), cx), Verdict::Overlaps(_))
 }
 
 /// Rules X2, X3 and X7: verifies the guards of the resource, and adds what that shows to the result of its `probe`.
@@ -75,17 +76,20 @@ pub fn release(cx: &Context<'_>) -> Result<(), Fault> {
     if !cx.task.guarding.releases() {
         return Ok(());
     }
-    result_of(ask(Request::Release, cx), cx)
+    result_of(ask(|service| Request::Release(service, cx.task.resource), cx), cx)
 }
 
-/// Rule X4: raises the guards of the service, if this stop is to do that.
+/// Rules X4 and X9: raises the guards of the service, if this stop is to do that.
 pub fn restore(cx: &Context<'_>) -> Result<(), Fault> {
-    if !cx.task.guarding.restores() {
-        return Ok(());
-    }
-    let spares_writers = cx.task.guarding == Guarding::RestoreAfterRepair;
+    let service = ServiceId::of(&cx.task.service);
+    let request = match cx.task.guarding {
+        Guarding::Keep | Guarding::Release | Guarding::ReleaseForRepair => return Ok(()),
+        Guarding::Restore => Request::Restore { service, spares_writers: false },
+        Guarding::RestoreAfterRepair => Request::Restore { service, spares_writers: true },
+        Guarding::RestoreRest => Request::RestoreRest(service, cx.task.resource),
+    };
     loop {
-        let verdict = ask(|service| Request::Restore { service, spares_writers }, cx);
+        let verdict = ask(|_| request, cx);
         if let Verdict::Killed(line) = &verdict {
             cx.note(format_args!("{line}"));
         }

@@ -38,6 +38,11 @@ impl Released<'_> {
         self.records().for_each(|record| _ = fs::remove_file(record));
     }
 
+    /// Clears the records of one source.
+    pub fn clear_source(&self, source: u32) {
+        Released { directory: self.directory, prefix: format!("{}{source}-", self.prefix) }.clear();
+    }
+
     fn records(&self) -> impl Iterator<Item = PathBuf> {
         let is_ours =
             |record: &PathBuf| record.file_name().is_some_and(|it| it.to_string_lossy().starts_with(&self.prefix));

@@ -17,8 +17,8 @@ use crate::resource::task::DeviceId;
 pub enum Request {
     /// Raise or verify the guards of the resource at this position.
     Verify(ServiceId, u8),
-    /// Lift the guards of a service.
-    Release(ServiceId),
+    /// Lift the guards of a service, for the start of the resource at this position.
+    Release(ServiceId, u8),
     /// Raise the guards of a service that this node has used.
     Restore {
         /// The service.
@@ -26,10 +26,13 @@ pub enum Request {
         /// Raise none while a program has a device open for writing.
         spares_writers: bool,
     },
+    /// Raise the guards of the resources from this position on. The earlier resources stay active.
+    RestoreRest(ServiceId, u8),
     /// Does the keeper hold the claim on this device?
     HasClaim(DeviceId),
-    /// Has the keeper refused to release this service, because another one has its devices?
-    WasRefused(ServiceId),
+    /// Has the keeper refused to release this service, because another one has its devices? The resource at this
+    /// position is not concerned if it was started before that.
+    WasRefused(ServiceId, u8),
     /// A device has appeared, or has gone.
     Look,
     /// Drop all claims for as long as this connection lasts. The flags stay.

@@ -53,8 +53,9 @@ struct Findings {
     /// By the position of the resource. `None` until all were looked at.
     sources: Option<BTreeMap<u8, Finding>>,
     flaws: Flaws,
-    /// The overlap for which the last release was refused, until the restore that follows it.
-    refusal: Option<String>,
+    /// The overlap for which the last release was refused, until the restore that follows it. With the position of the
+    /// resource whose start has asked.
+    refusal: Option<(u8, String)>,
 }
 
 #[derive(Clone, Copy)]
@@ -78,8 +79,10 @@ impl Service {
         Flaws { is_unguarded, ..self.findings.lock().unwrap().flaws }
     }
 
-    pub fn refusal(&self) -> Option<String> {
-        self.findings.lock().unwrap().refusal.clone()
+    /// The overlap that has kept the resource at this position from its start.
+    pub fn refusal(&self, position: u8) -> Option<String> {
+        let (first, overlap) = self.findings.lock().unwrap().refusal.clone()?;
+        (position >= first).then_some(overlap)
     }
 
     pub fn lacks_a_device(&self) -> bool {
@@ -137,7 +140,8 @@ impl Service {
     ) -> Option<Verdict> {
         self.with_turn(id, guards, wishes, is_wanted, |work| match request {
             Request::Verify(_, position) if !work.is_released() => work.verify(position),
-            Request::Release(_) if work.is_released() => work.release(),
+            Request::Release(_, position) if work.is_released() => work.release(position),
+            Request::RestoreRest(_, first) => work.restore_rest(first),
             Request::Restore { spares_writers, .. } => work.restore(spares_writers),
             _ => Verdict::Failed(libc::EALREADY as u8, "the agent and the guard disagree on the owner".into()),
         })
@@ -242,11 +246,11 @@ impl Work<'_> {
         }
     }
 
-    fn release(&self) -> Verdict {
+    fn release(&self, position: u8) -> Verdict {
         let found = self.find_all(Search::Quick);
         let devices = all_of(&found);
         let refusal = self.overlap(&devices);
-        self.service.findings.lock().unwrap().refusal.clone_from(&refusal);
+        self.service.findings.lock().unwrap().refusal = refusal.clone().map(|overlap| (position, overlap));
         if let Some(overlap) = refusal {
             return Verdict::Overlaps(overlap);
         }
@@ -262,6 +266,9 @@ impl Work<'_> {
         self.look_at_system(&devices);
         self.service.findings.lock().unwrap().sources = Some(BTreeMap::new());
         self.note_released(&found);
+        // Rule X9: the owner has never guarded a device that its running service has gained.
+        let unguarded = devices.iter().filter(|device| !paths.contains(&device.path));
+        unguarded.for_each(|device| table::drop_cache_if_unused(&device.path));
         for entry in &entries {
             if let Some(source) = entry.source() {
                 self.released().note(source, &entry.device);
@@ -307,14 +314,12 @@ impl Work<'_> {
                 return verdict;
             }
         }
-        // A mount that was only found has had no release.
         for ((_, source), found) in self.guarded.sources.iter().zip(&found) {
-            let writable = found.devices.iter().filter(|device| !device::is_read_only(&device.path));
-            writable.for_each(|device| self.released().note(digest(source), device));
+            self.note_writable(source, found);
         }
         let mut verdict = self.raise_all(&found);
         if verdict == Verdict::Done {
-            verdict = drain_after_writers(self.released().devices());
+            verdict = drain_after_writers(self.released().devices().into_iter().map(|(_, device)| device));
         }
         if verdict == Verdict::Done {
             self.released().clear();
@@ -326,6 +331,36 @@ impl Work<'_> {
             Verdict::Held(_) => writers::any_of(&paths_of(&devices)).unwrap_or(verdict),
             _ => verdict,
         }
+    }
+
+    /// A mount that was only found has had no release.
+    fn note_writable(&self, source: &Source, found: &Found) {
+        let writable = found.devices.iter().filter(|device| !device::is_read_only(&device.path));
+        writable.for_each(|device| self.released().note(digest(source), device));
+    }
+
+    /// Rule X9: as `restore`, for the resources from `first` on. A device that an earlier resource has too, under
+    /// whatever name, is still in use.
+    fn restore_rest(&self, first: u8) -> Verdict {
+        let (kept, rest): (Vec<_>, Vec<_>) = self.guarded.sources.iter().partition(|(position, _)| *position < first);
+        let in_use: Vec<Device> = kept.iter().flat_map(|(_, source)| self.find_used(source).devices).collect();
+        for (_, source) in rest.into_iter().filter(|(_, source)| kept.iter().all(|(_, other)| other != source)) {
+            let mut found = self.find_used(source);
+            found.devices.retain(|device| in_use.iter().all(|used| used.id != device.id));
+            self.note_writable(source, &found);
+            let verdict = match self.raise(source, &found) {
+                Verdict::Done => drain_after_writers(found.devices.iter().cloned()),
+                held @ Verdict::Held(_) => writers::any_of(&paths_of(&found.devices)).unwrap_or(held),
+                verdict => verdict,
+            };
+            if verdict != Verdict::Done {
+                return verdict;
+            }
+            self.released().clear_source(digest(source));
+            self.look_at_system(&found.devices);
+        }
+        self.service.findings.lock().unwrap().refusal.take_if(|(position, _)| *position >= first);
+        Verdict::Done
     }
 
     fn refresh(&self) -> Verdict {
@@ -375,8 +410,8 @@ fn gravest(verdicts: impl IntoIterator<Item = Verdict>) -> Verdict {
 }
 
 /// Rule X4: writes back all that was written to these devices up to their flags.
-fn drain_after_writers(released: Vec<(u32, Device)>) -> Verdict {
-    let mut paths: Vec<PathBuf> = released.into_iter().map(|(_, device)| device.path).collect();
+fn drain_after_writers(released: impl Iterator<Item = Device>) -> Verdict {
+    let mut paths: Vec<PathBuf> = released.map(|device| device.path).collect();
     paths.retain(|path| device::is_read_only(path));
     // Also without a writer: one may have ended since the guard wrote the cache back.
     writers::end_last_writes(&paths).unwrap_or_else(|| gravest(paths.iter().map(|path| table::drain_again(path))))

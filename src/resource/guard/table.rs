@@ -223,8 +223,9 @@ impl Entry {
         self.set_claim(state, None);
         state.is_drained = false;
         *self.source.lock().unwrap() = None;
-        // A child has a copy of the claim until it executes its program.
-        soon(|| !had_claim || !open(path, libc::O_EXCL).is_err_and(|error| is_busy(&error)));
+        if had_claim {
+            await_end_of_claim(path);
+        }
         Ok(())
     }
 }
@@ -248,6 +249,21 @@ fn drain(file: &File, path: &Path) -> io::Result<()> {
         return Err(io::Error::from_raw_os_error(libc::ETIMEDOUT));
     }
     Ok(())
+}
+
+/// Drops what this node has read of a device that has had no guard, unless the device is in use here.
+pub fn drop_cache_if_unused(path: &Path) {
+    if let Ok(file) = open(path, libc::O_EXCL) {
+        // The start that follows tells of a device that does not work.
+        let _ = sys::drop_block_cache(file.as_fd());
+        drop(file);
+        await_end_of_claim(path);
+    }
+}
+
+/// A child has a copy of a claim until it executes its program.
+fn await_end_of_claim(path: &Path) {
+    soon(|| !open(path, libc::O_EXCL).is_err_and(|error| is_busy(&error)));
 }
 
 /// Drains a device that has its guard.

@@ -107,6 +107,10 @@ fn service_clause(row: &Row<'_>, reason: Reason, f: &mut Formatter<'_>) -> fmt::
         Trouble::ServiceFault => {
             write!(f, "service {name} has failed recently on {}", some_nodes(row.snapshot, row.failed_recently_on()))
         }
+        Trouble::OptionalResource => {
+            let nodes = some_nodes(row.snapshot, row.optional_fails_on());
+            write!(f, "an optional resource of service {name} has trouble on {nodes}")
+        }
         Trouble::FileSystemErrors => write!(f, "a file system of service {name} is marked as having errors"),
         Trouble::Frozen => write!(f, "service {name} is frozen"),
         Trouble::NotApart => write!(f, "service {name} could not be stopped, and shares its node against `apart_from`"),

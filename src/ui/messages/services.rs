@@ -7,7 +7,7 @@ use crate::base::directives::{Amendment, ServiceRequest, Verb};
 use crate::base::service::{Failure, Fault, Obstacle, Operation, State};
 use crate::base::{NodeId, NodeSet, ServiceId};
 use crate::cluster::trace::ServiceEvent;
-use crate::config::service::{Kind, Required};
+use crate::config::service::{Kind, Required, Resource};
 use crate::ui::request::{REPAIR, verb_name};
 use crate::ui::snapshot::Snapshot;
 
@@ -58,8 +58,12 @@ impl Display for Plain<&Kind> {
     }
 }
 
+fn resource_of(snapshot: &Snapshot<'_>, id: ServiceId, resource: u8) -> Option<Resource> {
+    snapshot.agent.cluster.services.get(id)?.resources.iter().nth(resource.into())
+}
+
 fn kind_of(snapshot: &Snapshot<'_>, id: ServiceId, resource: u8) -> Option<Kind> {
-    snapshot.agent.cluster.services.get(id)?.kinds().nth(resource.into())
+    Some(resource_of(snapshot, id, resource)?.kind)
 }
 
 /// A resource of a service, by its number if the configuration does not have it.
@@ -119,6 +123,12 @@ pub fn warning(snapshot: &Snapshot<'_>, id: ServiceId, warning: Failure) -> impl
     from_fn(move |f| {
         if warning.fault == Fault::Forgotten {
             return f.write_str("its last start there has failed");
+        }
+        if resource_of(snapshot, id, warning.resource).is_some_and(|resource| resource.optional) {
+            f.write_str("the optional ")?;
+            if warning.operation != Operation::Probe {
+                return WithNames(snapshot, (id, warning)).fmt(f);
+            }
         }
         resource_name(snapshot, id, warning.resource).fmt(f)?;
         match (warning.operation, warning.fault) {

@@ -3,7 +3,7 @@
 use core::fmt::{self, Write};
 
 use super::super::json::Json;
-use super::super::messages::services::obstacle_kind;
+use super::super::messages::services::{obstacle_kind, resource_name};
 use super::super::messages::{Age, WithNames};
 use super::super::services::notes::{self, OBSTACLES_MAX};
 use super::super::services::row::{Condition, rows};
@@ -120,6 +120,8 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                 json.text("name", row.name())?;
                 json.text("state", row.condition().as_str())?;
                 json.maybe_text("owner", row.owner().map(name))?;
+                let owner = snapshot.status.nodes.iter().find(|node| Some(node.id) == row.owner());
+                json.maybe_text("owner_version", owner.and_then(|owner| snapshot.version(owner)))?;
                 json.list("holders", |list| ids(row.holders(), list))?;
                 json.list("strays", |list| ids(row.strays(), list))?;
                 json.list("tainted", |list| ids(row.tainted(), list))?;
@@ -131,9 +133,10 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                 json.flag("reset_used", row.has(Flags::RESET_USED))?;
                 json.maybe_text("moved_to", row.directive().moved_to.map(name))?;
                 json.list("notes", |list| notes::each(&row, &mut |note| list.text("", note)))?;
-                json.list("warned", |list| {
-                    ids(row.nodes_with(|report| report.warning.is_some()).without(row.holders()), list)
-                })?;
+                json.list("warned", |list| ids(row.warned_on().without(row.holders()), list))?;
+                let optional = row.owner().and_then(|owner| row.optional_warning(owner));
+                let optional = optional.map(|failure| resource_name(snapshot, row.service.id(), failure.resource));
+                json.maybe_text("failed_optional", optional)?;
                 json.list("obstacles", |list| {
                     row.obstacles().take(OBSTACLES_MAX).try_for_each(|(nodes, obstacle)| {
                         list.object("", |json| {

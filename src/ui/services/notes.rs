@@ -62,6 +62,7 @@ pub fn each(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     row.tainted().iter().try_for_each(|node| tainted(row, node, emit))?;
     earlier_failure(row, emit)?;
     warnings(row, emit)?;
+    optional_warnings(row, emit)?;
     error_mark(row, emit)?;
     strays(row, emit)?;
     directive(row, emit)
@@ -80,11 +81,29 @@ fn silent(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
 fn warnings(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     let (snapshot, id) = (row.snapshot, row.service.id());
     // While a failure is recent, it has a note of its own.
-    let nodes = row.nodes_with(|report| report.warning.is_some() && report.warning != report.failure);
+    let nodes = row.warned_on().intersection(row.nodes_with(|report| report.warning != report.failure));
     for nodes in [nodes.intersection(row.holders()), nodes.without(row.holders())] {
         let Some(first) = nodes.first().and_then(|node| row.report(node).warning) else { continue };
         let alike = some_nodes(snapshot, row.nodes_with(|report| report.warning == Some(first)));
         emit(format_args!("warning on {alike}: {}.", with_remedy(snapshot, id, first)))?;
+    }
+    Ok(())
+}
+
+/// Rule S15: the trouble of an optional resource on the owner, and on one standby, which stands for all.
+fn optional_warnings(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
+    let (snapshot, id, nodes) = (row.snapshot, row.service.id(), row.optional_fails_on());
+    let on_owner = nodes.intersection(row.holders()).first();
+    for node in on_owner.into_iter().chain(nodes.without(row.holders()).first()) {
+        let Some(failure) = row.optional_warning(node) else { continue };
+        let alike = some_nodes(snapshot, row.nodes_with(|report| report.warning == Some(failure)));
+        let (what, remedy) = (warning(snapshot, id, failure), remedy(snapshot, id, failure));
+        let effect = match failure.operation {
+            Operation::Probe => "That prevents no failover",
+            Operation::Stop => "The service runs on, but cannot move until this resource stops",
+            Operation::Start | Operation::Check => "The service runs on, and only this resource is tried again",
+        };
+        emit(format_args!("warning on {alike}: {what}; {remedy}. {effect}."))?;
     }
     Ok(())
 }
@@ -95,7 +114,7 @@ pub fn standby_warning<'a>(row: &Row<'a>, node: NodeId) -> Option<impl fmt::Disp
         return None;
     }
     let (snapshot, id) = (row.snapshot, row.service.id());
-    let failure = row.report(node).warning?;
+    let failure = row.warning(node)?;
     Some(with_remedy(snapshot, id, failure))
 }
 

@@ -125,6 +125,11 @@ const STATES: &[(Edit, u64, &str)] = &[
         0,
         "degraded: a file system of service web is marked as having errors",
     ),
+    (
+        |w| w.optional().and(|w| w.report(1).warning = Some(CRASHED)),
+        5,
+        "degraded: an optional resource of service web has trouble on my-vm1",
+    ),
     (|w| w.agreed(Verb::Freeze, None), 600, "degraded: service web is frozen"),
     (|w| w.and(|w| w.report(1).failure = Some(CRASHED)), 0, "degraded: service web has failed recently on my-vm1"),
     (|w| w.and(|w| add_foreign_key(&mut w.status)), 5, "degraded: a data disk has another cluster's reservation key"),

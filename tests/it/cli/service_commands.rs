@@ -196,7 +196,7 @@ fn a_drain_or_a_change_whose_stop_fails_is_taken_back() {
         |web| web.nodes.retain(|node| node.get() != 1),
         |web| {
             let port = Resource { kind: Kind::Port(61_234), ..web.resources.iter().next().unwrap() };
-            assert!(web.resources.push(&port));
+            web.resources = Resources::of(&[port]).unwrap();
         },
     ];
     for (version, change) in [2, 4, 6].into_iter().zip(changes) {
@@ -224,7 +224,7 @@ fn a_change_that_removes_a_stopped_service_is_not_taken_back() {
     operator.types("service stop old -y", 0, "is stopped");
     operator.sets("my-vm1.no-stop", true);
     let (mut next, mut changed) = (Cluster { version: 2, ..operator.0.cluster.clone() }, web.clone());
-    assert!(changed.resources.push(&port(61_236)));
+    changed.resources = Resources::of(&[port(61_236)]).unwrap();
     next.services = Services::NONE;
     assert!(next.services.push(&changed));
     let line = format!("config apply --yes {}", operator.0.write_config("next", &next));

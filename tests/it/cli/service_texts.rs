@@ -12,7 +12,7 @@ use quorate::base::trace::Ring;
 use quorate::base::{NodeSet, ServiceId, View};
 use quorate::cluster::event::SelfFence;
 use quorate::cluster::requests::{Impediment, RequestRefused};
-use quorate::cluster::services::spec::ServiceSpec;
+use quorate::cluster::services::spec::{ResourceSpec, ServiceSpec};
 use quorate::cluster::services::{Overview, Reports};
 use quorate::cluster::status::{NodeStatus, Stage, Status};
 use quorate::cluster::trace::{ServiceEvent, Trace};
@@ -100,6 +100,13 @@ impl World {
         let mut world = World { cluster, status, reports, pending: None, names: vec![], traces: Ring::new() };
         world.is(1, State::Running);
         world
+    }
+
+    /// The daemon is optional.
+    pub fn optional(&mut self) -> &mut World {
+        let text = std::fs::read_to_string("configs/five-node.toml").unwrap() + WEB + "optional = true\n";
+        self.cluster.services = schema::text::cluster(&text).unwrap().services;
+        self
     }
 
     pub fn and(&mut self, edit: impl FnOnce(&mut World)) -> &mut World {
@@ -237,6 +244,11 @@ fn every_situation_is_explained() {
         ("no standby", |w| w.unable(3, MISSING).agreed(Verb::Drain, Some(2)), &["service move web", "may drain"]),
         ("failed everywhere", |w| w.unable(1, REFUSED).unable(2, REFUSED).unable(3, MISSING), &["clustat -s web"]),
         ("marked as having errors", |w| w.and(|w| w.report(1).error_mark = Some(0)), &[]),
+        (
+            "an optional resource has crashed, and is missing on a standby",
+            |w| w.optional().and(|w| (w.report(1).warning, w.report(2).warning) = (Some(CRASHED), Some(MISSING))),
+            &["settled web", "may service move web"],
+        ),
         ("a check is repeated", |w| w.and(|w| w.report(1).warning = Some(UNANSWERED)), &[]),
         (
             "a standby may fail to start it",
@@ -629,12 +641,22 @@ fn a_change_that_would_leave_a_running_service_down_is_named() {
     let moves: Change = |spec| spec.nodes = [node(2)].into_iter().collect();
     let new_daemon: Change = |spec| {
         spec.resources[1].digest ^= 1;
+        spec.resources[1].settings_digest ^= 1;
         spec.resources_digest ^= 1;
     };
-    let new_options: Change = |spec| spec.resources_digest ^= 1;
+    let new_options: Change = |spec| {
+        spec.resources[0].settings_digest ^= 1;
+        spec.resources_digest ^= 1;
+    };
+    let appends_daemon: Change = |spec| {
+        let daemon = spec.resources[1];
+        spec.resources.extend([ResourceSpec { digest: 1, settings_digest: 1, ..daemon }]);
+        spec.resources_digest ^= 1;
+    };
     let moves_with_new_mount: Change = |spec| {
         spec.nodes = [node(2)].into_iter().collect();
         spec.resources[0].digest ^= 1;
+        spec.resources[0].settings_digest ^= 1;
         spec.resources_digest ^= 1;
     };
     let outdated: Edit =
@@ -643,7 +665,8 @@ fn a_change_that_would_leave_a_running_service_down_is_named() {
         w.report(2).finding = Some(Finding { resource: 1, exclusive: false, confirmed: true, in_order: false });
         w.is(2, State::Found)
     };
-    let table: [(Change, Edit, &str); 14] = [
+    let table: [(Change, Edit, &str); 15] = [
+        (appends_daemon, stray, ""),
         (moves, |w| w, ""),
         (new_daemon, |w| w, ""),
         (new_options, outdated, ""),

@@ -261,6 +261,26 @@ fn the_preview_names_every_start_stop_and_move() {
 }
 
 #[test]
+fn the_preview_names_the_resources_that_a_change_restarts() {
+    let with = |ports: &[u16]| {
+        let resources: Vec<String> = ports.iter().map(|port| format!("{{ kind = 'port', port = {port} }}")).collect();
+        cluster(&format!("[[service]]\nname = 'a'\nresource = [{}]", resources.join(", ")))
+    };
+    let whole = "restarted, because its resources change (it runs on my-vm1)";
+    for (ports, version, want) in [
+        (&[1, 2, 3][..], "0.3.0", "changed without a restart: my-vm1 starts port 3"),
+        (&[1], "0.3.0", "changed without a restart: my-vm1 stops port 2"),
+        (&[1, 3], "0.3.0", "restarted in part: my-vm1 stops port 2, starts port 3, and keeps the earlier resources"),
+        (&[3, 2], "0.3.0", whole),
+        (&[1, 2, 3], "0.2.0", whole),
+    ] {
+        let state = json!({"name": "a", "owner": "my-vm1", "owner_version": version, "enabled": true, "frozen": false});
+        let present = completed(&json!({ "services": [state] }).to_string());
+        assert_eq!(preview(&with(&[1, 2]), &with(ports), &present), [format!("Service a will be {want}.")]);
+    }
+}
+
+#[test]
 fn a_resource_that_this_machine_lacks_is_named() {
     namespace_with_systemctl(|| {
         let nodes = r#"{"nodes":[{"id":1,"name":"my-vm1","state":"online","member":true,"local":true}]}"#;

@@ -900,3 +900,35 @@ fn x8_a_flag_stays_for_as_long_as_the_key_may() {
         assert!(disk.has_flag());
     });
 }
+
+#[test]
+fn x9_a_device_is_gained_and_lost_beside_a_mount_that_stays() {
+    isolated(|| {
+        let (first, second) = (Guarded::ext4(), Guarded::new("second", "mkfs.ext4 -q"));
+        let (www, db) = (mount("/run/disk", "/run/www"), mount("/run/second", "/run/db"));
+        let apart =
+            [service(std::slice::from_ref(&www)), Service { name: text("db"), ..service(&[obstacle(), db.clone()]) }];
+        let mut node = Node::start(&apart);
+        node.agent.wait_line("Service web is running");
+        let mut user = Background::sleep("exec sleep 600 3>/run/www/open");
+        assert!(second.is_guarded());
+
+        let (code, out, error) = node.apply(&[service(&[www, db])]);
+        assert_eq!(code, Some(0), "{out}{error}");
+        sh("mountpoint /run/db && touch /run/db/file && sync /run/db/file");
+
+        // No service has the device afterwards, so only its restore writes this cache back.
+        node.run("service freeze web --yes");
+        sh("umount /run/db");
+        let (program, at) = (File::options().write(true).open(&second.0.path).unwrap(), 1 << 20);
+        program.write_all_at(b"left in the cache", at).unwrap();
+        node.lab.cluster.version += 1;
+        node.apply(&apart[..1]);
+        node.run("service thaw web");
+        node.wait_says("services", "web running");
+        assert!(fs::read("/run/second.img").unwrap()[at as usize..].starts_with(b"left in the cache"));
+        wait_until("its guard ends", || !second.has_flag());
+        assert!(!first.has_flag());
+        assert!(user.0.try_wait().unwrap().is_none(), "the first file system was unmounted");
+    });
+}

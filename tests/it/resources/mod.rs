@@ -2,6 +2,7 @@
 //! its own /run, and needs root.
 
 mod agent;
+mod changes;
 mod endpoints;
 mod guards;
 mod io_errors;

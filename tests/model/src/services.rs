@@ -1,4 +1,4 @@
-//! Every ordering of events around one service of one resource, with the core's own code (`cluster::services`).
+//! Every ordering of events around one service of one or two resources, with the core's own code (`cluster::services`).
 //!
 //! Views are given, with the guarantees of I1 to I4: a view is active when all its members follow it, and all other
 //! nodes are fenced then. An evicted node keeps running, and believes that it has quorum. Of each node's reports the
@@ -11,8 +11,8 @@ use quorate::base::directives::{Directive, Flags, ServiceRequest, Verb};
 use quorate::base::guards::Guarding;
 use quorate::base::service::{Fault, Operation, Outcome, State};
 use quorate::base::{
-    ConfigStamp, Directives, DiskChanges, DiskSet, Incarnation, Incarnations, NodeId, NodeSet, ServiceId, Term, View,
-    ViewId,
+    ConfigStamp, Directives, DiskChanges, DiskSet, Incarnation, Incarnations, NodeId, NodeSet, ResourceSet, ServiceId,
+    Term, View, ViewId,
 };
 use quorate::cluster::event::{Op, System};
 use quorate::cluster::services::spec::{ResourceSpec, Role, ServiceSpec};
@@ -36,10 +36,26 @@ struct Budget {
     disk_faults: u8,
     /// Configurations that give the service another name.
     renames: u8,
+    /// Configurations that append a second resource, or remove it again.
+    resizes: u8,
+    /// What that resource is.
+    second: Second,
     /// Repairs that an operator asks for on the node itself, at any time. If there are any, the service begins stopped.
     repairs: u8,
     /// The operator's requests, in their order.
     requests: &'static [Verb],
+}
+
+/// The second resource of the service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+enum Second {
+    /// A mount that a configuration appends.
+    #[default]
+    Mount,
+    /// The same, and an operator has mounted it on the first node.
+    MountedByHand,
+    /// An optional daemon, which the service has from the beginning.
+    Optional,
 }
 
 /// An event. The numbers are indices of nodes.
@@ -57,6 +73,8 @@ pub enum Step {
     Lead(usize, Option<usize>),
     /// A view changes the configuration.
     Rename,
+    /// A view changes the configuration, and keeps the first resource.
+    Resize,
     /// An evicted node reboots, and is admitted.
     Boot(usize),
     /// The operator makes the next request on this node.
@@ -96,26 +114,58 @@ struct Machine {
 #[derive(Clone, Hash, Default)]
 struct Resource {
     /// From the beginning of a start to the success of a stop.
-    active: bool,
+    active: ResourceSet,
+    by_hand: ResourceSet,
     /// From the beginning of a release to the success of a restore.
-    is_released: bool,
+    released: ResourceSet,
+    /// Those of the definition by which the agent works.
+    defined: ResourceSet,
     operation: Option<Operation>,
-    restores: bool,
+    /// The resource of that operation, and those whose guards it restores.
+    index: usize,
+    restores: ResourceSet,
     /// The operation is a release for a repair, which starts nothing.
     lends: bool,
 }
 
 impl Effects for Resource {
-    fn begin(&mut self, _: ServiceId, _: u8, operation: Operation, guarding: Guarding, _: u32) -> Op {
+    fn begin(&mut self, _: ServiceId, index: u8, operation: Operation, guarding: Guarding, _: u32) -> Op {
         assert!(self.operation.is_none_or(Operation::only_reads), "a start or a stop was abandoned");
-        self.operation = Some(operation);
-        (self.restores, self.lends) = (guarding.restores(), guarding == Guarding::ReleaseForRepair);
-        self.active |= operation == Operation::Start && !self.lends;
-        self.is_released |= guarding.releases();
+        (self.operation, self.index) = (Some(operation), index.into());
+        self.lends = guarding == Guarding::ReleaseForRepair;
+        self.restores = match guarding {
+            Guarding::RestoreRest => self.defined.without(ResourceSet::below(self.index)),
+            _ if guarding.restores() => self.defined,
+            _ => ResourceSet::EMPTY,
+        };
+        if operation == Operation::Start && !self.lends {
+            self.active.set(self.index, true);
+        }
+        if guarding.releases() {
+            self.released = self.released.union(self.defined);
+        }
         1
     }
 
     fn log(&mut self, _: ServiceEvent) {}
+}
+
+impl Resource {
+    /// Ends the operation in flight.
+    fn finish(&mut self, good: bool) -> Outcome {
+        let (operation, restores) = (self.operation.take(), std::mem::take(&mut self.restores));
+        let own = ResourceSet::of(std::mem::take(&mut self.index));
+        self.lends = false;
+        if !good {
+            return Outcome::Failed(Fault::Exit(1));
+        }
+        if operation == Some(Operation::Stop) {
+            (self.active, self.by_hand) = (self.active.without(own), self.by_hand.without(own));
+        }
+        self.released = self.released.without(restores);
+        let finds = operation == Some(Operation::Probe) && own.is_subset(self.by_hand);
+        if finds { Outcome::FoundExclusive } else { Outcome::Done }
+    }
 }
 
 /// The cluster.
@@ -128,6 +178,8 @@ pub struct World {
     has_checks: bool,
     budget: Budget,
     resets: u8,
+    /// The configurations differ in their resources, and not in the service's name.
+    is_resized: bool,
     /// The operator's last request, the node on which it was made, and whether that has reported it done.
     asked: Option<(Verb, usize, bool)>,
 }
@@ -136,6 +188,7 @@ pub struct World {
 pub fn scenarios() -> Vec<Scenario<World>> {
     let none = Budget::default();
     let view = Budget { views: 1, ..none };
+    let optional = Budget { second: Second::Optional, ..none };
     let scenario =
         |name, nodes, budget| Scenario { name, first: World::new(nodes, budget), bounds: (), states: 3_000_000 };
     vec![
@@ -144,6 +197,11 @@ pub fn scenarios() -> Vec<Scenario<World>> {
         scenario("service: 2, stop", 2, Budget { requests: &[Verb::Stop], boots: 1, ..view }),
         scenario("service: 2, freeze", 2, Budget { requests: &[Verb::Freeze], ..view }),
         scenario("service: 2, renamed", 2, Budget { renames: 1, ..view }),
+        scenario("service: 2, a gained mount", 2, Budget { resizes: 1, ..view }),
+        scenario("service: 2, gained and lost", 2, Budget { resizes: 2, ..none }),
+        scenario("service: 2, gained, in use", 2, Budget { resizes: 1, second: Second::MountedByHand, ..none }),
+        scenario("service: 2, optional, a move", 2, Budget { requests: &[Verb::Move], ..optional }),
+        scenario("service: 2, optional fails", 2, Budget { failures: 2, ..optional }),
         scenario("service: 2, failed starts, stops", 2, Budget { failures: 4, boots: 1, ..none }),
         scenario("service: 2, a disk fault", 2, Budget { disk_faults: 1, boots: 1, ..view }),
         scenario("service: 2, a disk fault, a move", 2, Budget { disk_faults: 1, requests: &[Verb::Move], ..none }),
@@ -180,11 +238,16 @@ impl World {
             directives,
         };
         let machines = (0..nodes).map(|_| Rc::default()).collect();
-        let mut world = World { machines, view, has_checks: budget.failures > 0, budget, resets: 0, asked: None };
+        let (has_checks, is_resized) = (budget.failures > 0, budget.resizes > 0);
+        let mut world = World { machines, view, has_checks, budget, resets: 0, is_resized, asked: None };
+        if budget.second == Second::MountedByHand {
+            Rc::make_mut(&mut world.machines[0]).resource.by_hand = ResourceSet::of(1);
+        }
         // Every node knows that the first view is active, and has probed. None has heard of the others.
-        for step in
-            (0..nodes).map(Step::Learn).chain((0..nodes).flat_map(|node| [Step::Learn(node), Step::Finish(node, true)]))
-        {
+        let probes = world.specs(&view)[0].resources.len();
+        let probe =
+            |node| std::iter::once(Step::Learn(node)).chain(std::iter::repeat_n(Step::Finish(node, true), probes));
+        for step in (0..nodes).map(Step::Learn).chain((0..nodes).flat_map(probe)) {
             world.take(step).expect("nothing runs yet");
         }
         world
@@ -196,26 +259,32 @@ impl World {
         let resource = ResourceSpec {
             role: Role::Writer,
             exclusive: true,
+            optional: false,
             digest: 0,
+            settings_digest: 0,
             check_digest: 0,
             start_ms: 1,
             stop_ms: 1,
             check_ms,
             check_timeout_ms: 1,
         };
+        let optional = self.budget.second == Second::Optional;
+        let second = ResourceSpec { exclusive: !optional, optional, digest: 1, settings_digest: 1, ..resource };
+        let has_second = optional || (self.is_resized && view.config.version.is_multiple_of(2));
+        let name = if self.is_resized { 1 } else { view.config.version as u16 };
         let nodes = (0..self.machines.len()).map(id);
         [ServiceSpec {
-            id: ServiceId(view.config.version as u16),
+            id: ServiceId(name),
             digest: 0,
-            resources_digest: 0,
-            nodes: if view.config.version == 1 { nodes.rev().collect() } else { nodes.collect() },
+            resources_digest: has_second.into(),
+            nodes: if name == 1 { nodes.rev().collect() } else { nodes.collect() },
             failback: true,
             apart_from: Default::default(),
             prefer_apart_from: Default::default(),
             disks: DiskSet::ALL,
             restarts: 0,
             restart_window_ms: 1,
-            resources: [resource].into_iter().collect(),
+            resources: [resource].into_iter().chain(has_second.then_some(second)).collect(),
         }]
     }
 
@@ -286,10 +355,12 @@ impl World {
             self.resets += 1;
             return;
         }
+        let defined = machine.services.supervised().map(|it| it.spec.resources.len()).max();
+        machine.resource.defined = ResourceSet::below(defined.unwrap_or(0));
         if let Some(report) = machine.services.drive(&cx, &mut machine.resource) {
             machine.reports = [Some(report), machine.reports[0].filter(|old| old.view == report.view)];
         }
-        machine.has_stray_writes |= machine.resource.active && path != Path::Works;
+        machine.has_stray_writes |= !machine.resource.active.is_empty() && path != Path::Works;
         if let Some((_, _, done)) = self.asked.as_mut().filter(|(_, by, _)| *by == node) {
             let overview = machine.services.overview(&specs).expect("it follows a view");
             let idle = view.members.iter().all(|node| !overview.report(0, node).busy);
@@ -330,12 +401,22 @@ impl World {
     fn check(&self) -> Result<(), String> {
         let counting = || self.machines.iter().filter(|machine| !machine.fenced);
         let doing = |operation| counting().any(|it| it.resource.operation == Some(operation) && !it.resource.lends);
-        let writers = counting().filter(|machine| machine.resource.active || machine.has_stray_writes);
+        let holders = || counting().filter(|machine| !machine.resource.active.is_empty());
+        let writers = counting().filter(|machine| !machine.resource.active.is_empty() || machine.has_stray_writes);
+        let releasers = || counting().filter(|machine| !machine.resource.released.is_empty());
+        let is_mounted_twice = |it: &Rc<Machine>| {
+            let mut others = counting().filter(|other| !Rc::ptr_eq(it, other));
+            others.any(|other| !other.resource.by_hand.intersection(it.resource.active).is_empty())
+        };
         let broken = match self.asked {
-            _ if counting().filter(|machine| machine.resource.active).count() > 1 => "V1: two nodes hold the service",
-            _ if counting().filter(|machine| machine.resource.is_released).count() > 1 => "X5: two nodes have no guard",
-            _ if counting().any(|it| it.resource.active && !it.resource.is_released) => "X5: a mount under its guard",
-            _ if counting().any(|it| it.resource.is_released && !it.services.holds_any()) => "X4: a stop without guard",
+            _ if holders().count() > 1 => "V1: two nodes hold the service",
+            _ if holders().any(is_mounted_twice) => "S14: a gained resource is active on another node",
+            _ if releasers().any(|it| !it.resource.released.is_subset(it.resource.defined)) => "X9: a lost guard",
+            _ if releasers().count() > 1 => "X5: two nodes have no guard",
+            _ if holders().any(|it| !it.resource.active.is_subset(it.resource.released)) => {
+                "X5: a mount under its guard"
+            }
+            _ if releasers().any(|it| !it.services.holds_any()) => "X4: a stop without guard",
             _ if writers.count() > 1 => "V7: a start beside writes that were given up",
             _ if self.resets > 1 => "V3: a second node was reset",
             Some((Verb::Stop | Verb::Freeze, _, true)) if doing(Operation::Start) => "V6: a start after done",
@@ -357,6 +438,7 @@ impl Model for World {
         let leads = !self.machines[self.leader()].off;
         offer(self.amended().is_some(), Step::Amend);
         offer(budget.renames > 0 && self.is_active(), Step::Rename);
+        offer(budget.resizes > 0 && self.is_active(), Step::Resize);
         for (node, machine) in self.machines.iter().enumerate() {
             let member = self.view.members.contains(id(node));
             offer(!member && leads && budget.boots > 0, Step::Boot(node));
@@ -394,12 +476,7 @@ impl Model for World {
             }
             Step::Finish(node, good) => {
                 self.budget.failures -= u8::from(!good);
-                self.step(node, |Machine { services, resource, .. }, _| {
-                    resource.active &= !(resource.operation.take() == Some(Operation::Stop) && good);
-                    resource.is_released &= !(std::mem::take(&mut resource.restores) && good);
-                    resource.lends = false;
-                    services.done(1, if good { Outcome::Done } else { Outcome::Failed(Fault::Exit(1)) });
-                });
+                self.step(node, |Machine { services, resource, .. }, _| services.done(1, resource.finish(good)));
             }
             Step::Path(node, path) => {
                 self.budget.disk_faults -= u8::from(path == Path::Silent);
@@ -413,8 +490,8 @@ impl Model for World {
                 victim.into_iter().for_each(|victim| self.view.members.remove(id(victim)));
                 self.commit(leader);
             }
-            Step::Rename => {
-                self.budget.renames -= 1;
+            Step::Rename | Step::Resize => {
+                *(if self.is_resized { &mut self.budget.resizes } else { &mut self.budget.renames }) -= 1;
                 self.view.config.version += 1;
                 self.commit(self.leader());
             }
@@ -452,7 +529,9 @@ impl Model for World {
         let is_untried = reports().all(|report| report.record == quorate::base::service::Record::Untried);
         let explained = flags.contains(Flags::FROZEN)
             || ((flags.contains(Flags::RESET_USED) || is_untried) && !overview.stuck().is_empty())
-            || all_fail;
+            || all_fail
+            // No second round of probes confirms a finding.
+            || (self.budget.second == Second::MountedByHand && reports().any(|report| !report.is_certain()));
         let as_wanted = match flags.contains(Flags::STOPPED) {
             true => reports().all(|report| !report.state.holds() || (report.is_repair() && !report.awaits_check)),
             false => reports().any(|report| report.state == State::Running),

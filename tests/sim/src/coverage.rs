@@ -98,8 +98,11 @@ kinds! {
     "preempt" = PrCommand::Preempt { .. },
 }
 
-/// The counters of guards and repairs. A repair has no verb of its own.
-const GUARDS: [&str; 7] = [
+/// The counters of services that have no verb of their own.
+const OF_SERVICES: [&str; 10] = [
+    "changes that keep resources",
+    "failed optional resources",
+    "partial restores",
     "repairs",
     "ended repairs",
     "refused releases",
@@ -171,7 +174,7 @@ impl Coverage {
         all.extend(Fault::ALL.iter().filter(|fault| !faults.contains_key(fault)).map(|fault| format!("{fault:?}")));
         all.extend(worlds.filter(|name| !self.worlds.contains(name)).map(String::from));
         all.extend(verbs.filter(|verb| !services.contains_key(verb)));
-        all.extend(GUARDS.into_iter().filter(|name| !services.contains_key(*name)).map(String::from));
+        all.extend(OF_SERVICES.into_iter().filter(|name| !services.contains_key(*name)).map(String::from));
         all.extend((self.counters.blockers == 0).then(|| "a fence for a stalled disk".into()));
         all
     }

@@ -7,8 +7,10 @@
 //!  Found -----+                        Stuck (until the resource stops after all)
 //! ```
 
+mod change;
 mod guard;
 mod operations;
+mod optional;
 mod repair;
 mod warnings;
 
@@ -26,6 +28,7 @@ use crate::base::{NodeId, ResourceSet};
 use crate::cluster::event::{FailedStart, Op};
 use crate::cluster::trace::ServiceEvent;
 use guard::Guard;
+use optional::Optional;
 use repair::Repair;
 use warnings::Warnings;
 
@@ -49,6 +52,8 @@ pub(super) enum Duty {
     StandBy,
     /// Stop it.
     Stop,
+    /// Stop it for a change, but for this many of its first resources (rule S14).
+    Shed(usize),
     /// Begin no operation at all.
     Freeze,
 }
@@ -154,7 +159,11 @@ pub(super) struct Instance {
     pub displaced: Option<Displaced>,
     /// The resources that it has gained by a new configuration, for as long as an outdated service may hold them.
     pub gained: ResourceSet,
-    /// The resources that have passed no check on any member under this definition.
+    /// It is being stopped because another member has a resource that it has gained (rule S14).
+    pub is_yielding: bool,
+    /// The resources that it has gained while it was held, for as long as another member may have them (rule S14).
+    unproven: ResourceSet,
+    /// The needed resources that have passed no check on any member under this definition.
     untried: ResourceSet,
     /// The last sign of a disk fault under this service, for as long as it taints this node (rule V7).
     fault_ms: Option<u64>,
@@ -181,6 +190,7 @@ pub(super) struct Instance {
     guard: Guard,
     repair: Option<Repair>,
     warnings: Warnings,
+    optional: Optional,
     stopping: Stopping,
     in_flight: Option<InFlight>,
     /// When each resource is due for its next check, or for another attempt to stop it.
@@ -200,7 +210,9 @@ impl Instance {
             displaced: None,
             fault_ms: None,
             gained: spec.all(),
-            untried: spec.all(),
+            is_yielding: false,
+            unproven: ResourceSet::EMPTY,
+            untried: spec.needed(),
             is_forgotten: false,
             has_swept: false,
             is_cleared: false,
@@ -215,25 +227,13 @@ impl Instance {
             guard: Guard::Up,
             repair: None,
             warnings: Warnings::default(),
+            optional: Optional::default(),
             stopping: Stopping::default(),
             in_flight: None,
             due_ms: [0; RESOURCES_MAX],
             probes: Probes::default(),
             unfit: None,
             history: History::default(),
-        }
-    }
-
-    /// Takes a definition with other resources. This one must hold none.
-    pub fn redefine(&mut self, spec: &ServiceSpec) {
-        let own = self.spec.all().without(self.gained);
-        let gained = spec.those(|new| own.iter().all(|index| self.spec.resources[index].digest != new.digest));
-        // Rule S12: if the old definition has run somewhere, this node was to blame, and is not repaired by a change.
-        let stays_suspect = self.history.failed_start.is_some() && self.untried.is_empty();
-        let Instance { was_here, stopped_here, .. } = *self;
-        *self = Instance { gained, was_here, stopped_here, ..Instance::new(spec) };
-        if stays_suspect {
-            self.history.failed_start = Some(FORGOTTEN_START);
         }
     }
 
@@ -247,22 +247,6 @@ impl Instance {
         self.stopping.on_stuck == OnStuck::Reset
     }
 
-    /// Takes a definition with the same resources. A new `check` is tried at once.
-    pub fn follow(&mut self, spec: &ServiceSpec) {
-        for (index, (old, new)) in self.spec.resources.iter().zip(&spec.resources).enumerate() {
-            if old.check_digest == new.check_digest {
-                continue;
-            }
-            self.new_checks.set(index, new.check_digest != 0);
-            if self.state == State::Running {
-                self.in_flight.take_if(|it| it.operation == Operation::Check && usize::from(it.resource) == index);
-                self.unverified.set(index, true);
-                self.due_ms[index] = 0;
-            }
-        }
-        self.spec.clone_from(spec);
-    }
-
     pub fn state(&self) -> State {
         self.state
     }
@@ -270,7 +254,7 @@ impl Instance {
     pub fn supervised(&self) -> Supervised<'_> {
         Supervised {
             spec: &self.spec,
-            is_starting: self.state == State::Starting,
+            is_starting: self.state == State::Starting || (self.state == State::Running && self.is_busy()),
             is_forgotten: self.is_forgotten,
             is_released: self.guard != Guard::Up,
             is_in_repair: self.repair.is_some(),
@@ -315,10 +299,11 @@ impl Instance {
         let failed = self.awaited_answer().or(failed);
         let probing = self.state == State::Stopped && !self.probes.have_result() && node_obstacle.is_none();
         let failed_start = if self.state == State::Stopped { self.history.failed_start } else { None };
+        let is_verified = self.unverified.intersection(self.spec.needed()).is_empty();
         ServiceReport {
             state: if probing { State::Unknown } else { self.state },
             busy: self.is_busy(),
-            awaits_check: (self.state == State::Running && !self.unverified.is_empty()) || self.prepares_repair(),
+            awaits_check: (self.state == State::Running && !is_verified) || self.prepares_repair(),
             obstacle: node_obstacle.or(self.stopped_here.then_some(Obstacle::StoppedHere)).or(failed),
             failure: self.history.last,
             give_ups: self.history.give_ups,
@@ -330,7 +315,7 @@ impl Instance {
             is_displaced: self.displaced.is_some(),
             overdue: self.in_flight.filter(|it| it.overdue_ms.is_none()).map(|in_flight| in_flight.resource),
             error_mark: self.error_marks.first().map(|index| index as u8),
-            warning: self.warnings.first().or(failed_start),
+            warning: self.warnings.first_of(self.spec.needed()).or(failed_start).or_else(|| self.optional_warning()),
             finding: self.finding(),
             record: match self.state {
                 _ if !self.untried.is_empty() => Record::Untried,
@@ -338,6 +323,10 @@ impl Instance {
                 _ => Record::HasRun,
             },
         }
+    }
+
+    fn optional_warning(&self) -> Option<Failure> {
+        self.optional_failure().or_else(|| self.warnings.first_of(self.spec.optional()))
     }
 
     /// The report without what depends on the node or on the time.
@@ -373,6 +362,7 @@ impl Instance {
         self.stopping.on_stuck = OnStuck::ResetOnce;
         self.enter(State::Stopped, cx, effects);
         self.repair = None;
+        self.optional = Optional::default();
     }
 
     /// Begins to stop the resources: all of them, or for a restart those from `restart_from` on.
@@ -459,8 +449,14 @@ impl Instance {
     /// may have gone only a moment ago. So the disks have to answer first, or to fail.
     pub fn unconfirmed_stop_ms(&self) -> Option<u64> {
         let has_stopped = self.state == State::Stopping && self.held.is_empty() && self.stopping.restart_from.is_none();
-        (has_stopped && self.may_have_written() && self.spec.may_write() && !self.is_tainted())
+        let counts = has_stopped || self.has_shed_a_writer();
+        (counts && self.may_have_written() && self.spec.may_write() && !self.is_tainted())
             .then_some(self.stopping.ended_ms)
+    }
+
+    fn is_stop_confirmed(&self, cx: &Context<'_>) -> bool {
+        let is_confirmed = |stopped_ms| self.spec.disks.iter().all(|disk| stopped_ms <= cx.disks_read_ms[disk]);
+        self.unconfirmed_stop_ms().is_none_or(is_confirmed)
     }
 
     // ---- requests and duties ----------------------------------------------------------------------------------------
@@ -475,6 +471,7 @@ impl Instance {
             let failed_start = if vouches { None } else { self.history.failed_start };
             (self.history, self.has_swept) = (History { failed_start, ..History::default() }, false);
             self.is_cleared |= vouches;
+            self.forget_optional_failures(ResourceSet::EMPTY, cx.now_ms);
             self.probes.restart();
             self.in_flight.take_if(|in_flight| in_flight.operation.only_reads());
             // The command reports only what is observed after its request.
@@ -553,16 +550,21 @@ impl Instance {
         let report = self.report(node_obstacle, cx.now_ms);
         let (is_fit, is_certain) = (report.obstacle.is_none(), report.is_certain());
         match (duty, self.state) {
-            (Duty::Stop, _) if is_certain => {
-                let has_fault = report.obstacle.is_some_and(Obstacle::is_fault);
-                self.stopping.was_well |= self.state == State::Running && !has_fault;
-                self.stop(None, cx, effects);
+            (Duty::Stop | Duty::Shed(_), _) if is_certain => {
+                let is_well = self.state == State::Running && !report.obstacle.is_some_and(Obstacle::is_fault);
+                match self.kept() {
+                    Some(kept) => self.shed(kept, cx, effects),
+                    None => self.stop(None, cx, effects),
+                }
+                self.stopping.was_well |= is_well && self.state == State::Stopping;
             }
             (Duty::StandBy, State::Found) if is_certain && !self.is_owned() && !self.has_swept => {
                 self.has_swept = true;
                 self.stop(None, cx, effects);
             }
             (Duty::StandBy, State::Stuck) if !self.is_owned() => self.call_off_stop(cx, effects),
+            // The order may be one that was given while this node held the service.
+            (Duty::Run, State::Stopped | State::Found) if self.lacks_a_gain() => {}
             (Duty::Run, State::Stopped | State::Found) if is_fit && self.finding().is_none_or(|it| it.in_order) => {
                 (self.started, self.probes, self.was_here) = Default::default();
                 self.enter(State::Starting, cx, effects);
@@ -575,10 +577,24 @@ impl Instance {
                 if self.has_lasted_a_window(cx) {
                     self.history = History::default();
                 }
+                self.let_optional_failures_age(cx);
             }
             _ => {}
         }
         self.complete(cx, effects);
+        self.assert_invariants();
+    }
+
+    /// A panic would reset the node, so only the simulator and the tests check these.
+    fn assert_invariants(&self) {
+        let Instance { spec, state, held, started, unproven, .. } = self;
+        debug_assert!(held.is_subset(spec.all()), "{held:?} are not all resources");
+        debug_assert!(started.is_subset(held.union(spec.requirements())), "{started:?} are started, {held:?} held");
+        debug_assert!(started.intersection(*unproven).is_empty(), "{unproven:?} may be active on another node");
+        debug_assert!(state.holds() || (held.is_empty() && !self.is_busy()), "{held:?} are held in {state:?}");
+        debug_assert!(state.holds() || self.guard == Guard::Up, "the guards are {:?} in {state:?}", self.guard);
+        let lacks_some = *state == State::Running && !self.is_busy() && !spec.needed().is_subset(*started);
+        debug_assert!(!lacks_some, "it runs with only {started:?}");
     }
 
     fn has_lasted_a_window(&self, cx: &Context<'_>) -> bool {
@@ -587,21 +603,22 @@ impl Instance {
 
     /// Ends a start or a stop that has no resource left.
     fn complete(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) {
-        let is_down_to = |first: u8| self.held.last() < Some(first.into());
-        let is_confirmed = |stopped_ms| self.spec.disks.iter().all(|disk| stopped_ms <= cx.disks_read_ms[disk]);
+        let is_down_to = |first: u8| self.left_to_stop().last() < Some(first.into());
+        let has_all = self.spec.needed().is_subset(self.started);
         match self.state {
             _ if self.is_busy() => {}
-            State::Starting if self.started == self.spec.all() => {
+            // A change has added a needed resource.
+            State::Running if !has_all => self.enter(State::Starting, cx, effects),
+            State::Starting if has_all => {
                 self.history.failed_start = None;
                 self.is_cleared = true;
                 self.enter(State::Running, cx, effects);
             }
             State::Stopping if self.stopping.restart_from.is_some_and(is_down_to) => {
                 self.history.begin_pause(cx.now_ms);
-
                 self.enter(State::Starting, cx, effects)
             }
-            State::Stopping if self.held.is_empty() && self.unconfirmed_stop_ms().is_none_or(is_confirmed) => {
+            State::Stopping if self.held.is_empty() && self.is_stop_confirmed(cx) => {
                 self.history.begin_pause(cx.now_ms);
                 if !self.is_owned() {
                     (self.history.last, self.has_swept) = (None, true);

@@ -1,6 +1,7 @@
 //! The operations on the resources of one service: which one is due, and what follows from its result.
 
 use super::{Duty, HasSuccessor, InFlight, Instance};
+use crate::base::ResourceSet;
 use crate::base::guards::Guarding;
 use crate::base::service::{Failure, Fault, Obstacle, OnStuck, Operation, Outcome, State};
 use crate::cluster::event::Op;
@@ -30,6 +31,7 @@ impl Instance {
             return;
         }
         let is_due = |index: &usize| cx.now_ms >= self.due_ms[*index];
+        let next = self.spec.needed().without(self.started).first();
         let (operation, index) = match self.state {
             State::Found if self.repair.is_some() => {
                 let may_release = cx.may_start() && node_obstacle.is_none();
@@ -39,21 +41,37 @@ impl Instance {
             State::Unknown | State::Stopped | State::Found => {
                 (Operation::Probe, self.probes.due(urgent || self.awaited_answer().is_some(), cx.now_ms))
             }
-            // During a pause, the resources before the one that has failed are looked after as if the service ran.
-            State::Starting if !self.is_paused_at(self.spec.all().without(self.started).first()) => {
+            // During a pause or a wait for other members, the earlier resources are looked after as if the service ran.
+            State::Starting if !self.is_paused_at(next) && !next.is_some_and(|it| self.awaits_admission(it)) => {
                 let waits = |index: &usize| self.spec.resources[*index].role == Role::Endpoint && !cx.endpoints_free;
-                let may_start = self.duty == Duty::Run && cx.lost_disk(&self.spec).is_none();
-                (Operation::Start, self.spec.all().without(self.started).first().filter(|it| may_start && !waits(it)))
+                (Operation::Start, next.filter(|it| self.may_start(cx) && !waits(it)))
             }
             State::Starting | State::Running => {
-                let checked = self.started.iter().filter(|index| !is_excused(Operation::Check, *index, &self.spec, cx));
-                (Operation::Check, checked.min_by_key(|index| self.due_ms[*index]).filter(is_due))
+                let checked =
+                    self.started.intersection(self.spec.needed()).iter().filter(|it| self.is_checked(*it, cx));
+                let check = checked.min_by_key(|index| self.due_ms[*index]).filter(is_due);
+                match self.due_optional(check.map(|index| self.due_ms[index]), cx) {
+                    Some((operation, index)) if self.state == State::Running => (operation, Some(index)),
+                    _ => (Operation::Check, check),
+                }
             }
-            State::Stopping | State::Stuck => (Operation::Stop, self.held.last().filter(is_due)),
+            State::Stopping | State::Stuck => (Operation::Stop, self.left_to_stop().last().filter(is_due)),
         };
+        if operation != Operation::Check || index.is_none() {
+            self.optional.checked = ResourceSet::EMPTY;
+        }
         if let Some(index) = index {
             self.begin(operation, index, cx, effects);
         }
+    }
+
+    pub(super) fn may_start(&self, cx: &Context<'_>) -> bool {
+        self.duty == Duty::Run && cx.lost_disk(&self.spec).is_none()
+    }
+
+    /// False while an outage would make the check of this resource fail.
+    pub(super) fn is_checked(&self, index: usize, cx: &Context<'_>) -> bool {
+        !is_excused(Operation::Check, index, &self.spec, cx)
     }
 
     /// Rules S10 and S11: until a required mount or a late probe has had its time, the node has not failed. It is not
@@ -83,7 +101,9 @@ impl Instance {
             self.held.set(index, true);
             self.started.set(index, false);
             // Rule S10: they are checked again before the next start. A daemon may have died because its mount went.
-            self.started = self.started.without(self.spec.requirements());
+            if self.state != State::Running {
+                self.started = self.started.without(self.spec.requirements());
+            }
         }
         let guarding = self.begin_guarding(operation, index);
         let op = effects.begin(self.spec.id, resource, operation, guarding, timeout_ms);
@@ -138,7 +158,7 @@ impl Instance {
         }
         let index = usize::from(resource);
         if failure.is_none() {
-            self.end_guarding(ended.guarding);
+            self.end_guarding(ended.guarding, index);
         }
         if operation == Operation::Stop {
             self.stopping.meets_writer = outcome == Outcome::Failed(Fault::Written);
@@ -162,6 +182,11 @@ impl Instance {
         };
         let counts = operation.only_reads() && !(excused && failure.is_some());
         let is_repeated = counts && self.warn(ended, outcome, cx, effects);
+        let is_optional = self.spec.resources[index].optional;
+        if is_optional && !operation.only_reads() && failure.is_none() {
+            self.optional_done(operation, index, cx);
+        }
+        self.optional.checked.set(index, operation == Operation::Check);
         match (operation, failure) {
             (Operation::Probe, Some(_)) if excused => {}
             (Operation::Probe, _) if is_repeated => self.probed(Outcome::Failed(Fault::Late), cx, effects),
@@ -187,6 +212,9 @@ impl Instance {
                 }
             }
             (Operation::Check, Some(_)) if excused || is_repeated || self.duty == Duty::Freeze => {}
+            (_, Some(failure)) if is_optional && !(operation == Operation::Stop && self.needs_proof_of_stop()) => {
+                self.optional_failed(failure, excused, cx, effects);
+            }
             // With several addresses, the first one without a link stands for all.
             (Operation::Check, Some(Failure { fault: Fault::NoLink | Fault::Inactive, .. }))
                 if self.unfit.is_some() => {}
@@ -198,10 +226,16 @@ impl Instance {
     fn warn(&mut self, ended: InFlight, outcome: Outcome, cx: &Context<'_>, effects: &mut dyn Effects) -> bool {
         let InFlight { resource, operation, begun_ms, .. } = ended;
         let warning = |fault| Failure { resource, operation, fault };
-        let before = self.warnings.first();
+        // The warnings about needed and about optional resources must not hide each other.
+        let is_optional = self.spec.resources[usize::from(resource)].optional;
+        let group = self.spec.those(|other| other.optional == is_optional);
+        let before = self.warnings.first_of(group);
         let mut is_repeated = false;
         let is_new = operation == Operation::Check && self.new_checks.contains(resource.into());
         match outcome {
+            Outcome::Failed(fault) if is_optional && operation == Operation::Probe => {
+                self.warnings.answered(resource.into(), Some(warning(fault)));
+            }
             // The daemon has run well without it, and no start would pass it if it has a mistake.
             Outcome::Failed(fault @ (Fault::TimedOut | Fault::CheckFailed(_))) if is_new => {
                 self.warnings.answered(resource.into(), Some(warning(fault)));
@@ -214,7 +248,7 @@ impl Instance {
             Outcome::Warning(fault) => self.warnings.answered(resource.into(), Some(warning(fault))),
             _ => self.warnings.answered(resource.into(), None),
         }
-        if let Some(first) = self.warnings.first()
+        if let Some(first) = self.warnings.first_of(group)
             && before != Some(first)
         {
             effects.log(ServiceEvent::Warned(self.spec.id, cx.me, first));
@@ -249,7 +283,9 @@ impl Instance {
 
     fn probed(&mut self, outcome: Outcome, cx: &Context<'_>, effects: &mut dyn Effects) {
         let was_confirmed = self.finding().is_some_and(|finding| finding.confirmed);
-        if let Some(unfit) = self.probes.record(outcome, &self.spec, cx.now_ms) {
+        if let Some(failure) = self.probes.record(outcome, &self.spec, cx.now_ms) {
+            // The optional resources come last, so their failures hide no other.
+            let unfit = failure.filter(|failure| !self.spec.is_optional(*failure));
             if let Some(failure) = unfit
                 && self.unfit != unfit
                 && !matches!(failure.fault, Fault::MountUnderWay | Fault::Late)

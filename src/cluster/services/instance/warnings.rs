@@ -1,5 +1,6 @@
 //! Trouble of resources that is told, and not acted on (rule S11).
 
+use crate::base::ResourceSet;
 use crate::base::limits::RESOURCES_MAX;
 use crate::base::service::Failure;
 
@@ -19,9 +20,16 @@ pub(super) struct Warnings {
 }
 
 impl Warnings {
-    /// The one that the node reports. A file system that takes no writes explains the silence of a daemon.
-    pub fn first(&self) -> Option<Failure> {
-        self.given.iter().chain(&self.repeated).flatten().copied().next()
+    /// The one that the node reports about these resources. A file system that takes no writes explains the silence of
+    /// a daemon.
+    pub fn first_of(&self, resources: ResourceSet) -> Option<Failure> {
+        let mut all = self.given.iter().chain(&self.repeated).flatten().copied();
+        all.find(|warning| resources.contains(warning.resource.into()))
+    }
+
+    /// Keeps only those about the first resources.
+    pub fn truncate(&mut self, count: usize) {
+        (count..RESOURCES_MAX).for_each(|index| self.answered(index, None));
     }
 
     /// Is the probe or the check of this resource being repeated?

@@ -415,7 +415,7 @@ pub(super) fn truth_early_crash_is_a_failed_start() {
 pub(super) fn truth_failed_start_outlasts_the_view() {
     let mut world = shipped(4, false, &[web(&[2, 4])]);
     let change_resources = |world: &mut World| {
-        let number = world.make_configuration(|settings| settings.services[0].resources_digest += 1);
+        let number = world.make_configuration(|settings| crate::world::edit_resource(&mut settings.services[0], 0));
         for id in 1..=4 {
             world.give_configuration(node(id), number);
             world.make_image(node(id), number);

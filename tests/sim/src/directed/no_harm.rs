@@ -361,7 +361,7 @@ pub(super) fn s8_report_tells_a_restart_from_a_wait_without_end() {
     reconfigure(&mut world, |settings| settings.services.truncate(1));
     wait(&mut world, 5 * S);
     world.add_defect(Defect::Slow, set(&[2]), MOUNT, FOREVER);
-    reconfigure(&mut world, |settings| settings.services[0] = with(MOUNT..ADDRESS + 1));
+    reconfigure(&mut world, |settings| settings.services[0] = with(DAEMON..ADDRESS + 1));
     reach(&mut world, "the restart is reported", |world| is_held_up(world, true) || is_held_up(world, false));
     assert!(is_held_up(&world, true));
     arrives(&mut world, 2);

@@ -88,7 +88,11 @@ pub(super) fn x6_end_of_a_repair_waits_for_its_writer() {
         |world| command(world, Verb::Move, 2),
         |world| command(world, Verb::Restart, 0),
         |world| [Verb::Stop, Verb::Start].into_iter().for_each(|verb| command(world, verb, 0)),
-        |world| reconfigure(world, |settings| settings.services[0].id = DB),
+        |world| {
+            reconfigure(world, |settings| settings.services[0].id = DB);
+            wait(world, 5 * S);
+            carry_out(world, ServiceRequest { service: DB, ..request(Verb::Start, 0) });
+        },
         |world| {
             world.leave_to_restart(node(3));
             wait(world, 5 * S);

@@ -84,7 +84,7 @@ use net::Net;
 use pr_io::PrFlight;
 use qdisk_io::QdiskFlight;
 pub use recordings::Recording;
-pub use services::{Access, Call, Defect, Guard, Resource, service_spec};
+pub use services::{Access, Call, Defect, Guard, Resource, edit_resource, service_spec};
 
 /// The id of the simulated cluster.
 pub const CLUSTER: ClusterId = ClusterId(25554);

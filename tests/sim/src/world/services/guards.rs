@@ -1,4 +1,4 @@
-//! The guards of the devices on one machine, and the programs that try to write to them: X3 to X6.
+//! The guards of the devices on one machine, and the programs that try to write to them: X3 to X6, and X9.
 //!
 //! Each mount has a device of its own, which has the number of that resource. The checkers judge by the state of the
 //! guards here, and never by what the core thinks of them.
@@ -75,8 +75,8 @@ impl Devices {
         self.has_program(|it| it.device == device && it.access == Access::Exclusive)
     }
 
-    fn is_open(&self, spec: &ServiceSpec) -> bool {
-        devices_of(spec).any(|device| self.has_program(|it| it.device == device))
+    fn is_open(&self, device: Resource) -> bool {
+        self.has_program(|it| it.device == device)
     }
 
     /// Is the program of a repair at work on any device?
@@ -103,6 +103,12 @@ impl Devices {
     pub fn without_agent(self) -> Devices {
         Devices { guards: BTreeMap::new(), ..self }
     }
+}
+
+/// The devices whose guards an operation on this resource has to raise.
+fn restored_by(spec: &ServiceSpec, resource: Resource, guarding: Guarding) -> impl Iterator<Item = Resource> + use<> {
+    devices_of(spec)
+        .filter(move |device| guarding.restores() || (guarding == Guarding::RestoreRest && *device >= resource))
 }
 
 impl World {
@@ -182,8 +188,10 @@ impl World {
     }
 
     /// The first part of a start. Returns false if a program keeps the guards from being lifted.
-    pub(super) fn lift_guards(&mut self, node: usize, spec: &ServiceSpec) -> bool {
-        if self.devices(node).is_open(spec) {
+    pub(super) fn lift_guards(&mut self, node: usize, spec: &ServiceSpec, started: Resource) -> bool {
+        let devices = self.devices(node);
+        let is_mounted = |device: &Resource| *device < started && devices.guard(*device) == Guard::Lifted;
+        if devices_of(spec).filter(|device| !is_mounted(device)).any(|device| devices.is_open(device)) {
             self.count_service("refused releases");
             return false;
         }
@@ -206,10 +214,10 @@ impl World {
         done: Outcome,
     ) -> Option<Outcome> {
         let devices = self.devices(node);
-        let missing = || devices_of(spec).filter(|device| devices.guard(*device) != Guard::Up);
+        let missing = || restored_by(spec, stopped, guarding).filter(|device| devices.guard(*device) != Guard::Up);
         let has = |defect| missing().any(|device| self.has_defect(node, device, defect));
         let fault = match guarding {
-            Guarding::RestoreAfterRepair if devices.is_open(spec) => Fault::Written,
+            Guarding::RestoreAfterRepair if devices_of(spec).any(|device| devices.is_open(device)) => Fault::Written,
             _ if missing().any(|device| devices.is_claimed(device)) => Fault::Written,
             _ if missing().any(|device| device != stopped && self.is_in_use(node, device)) => Fault::Busy,
             _ if has(Defect::GuardHangs) => return None,
@@ -242,17 +250,16 @@ impl World {
     }
 
     /// An operation has succeeded.
-    pub(super) fn end_guarding(&mut self, node: usize, spec: &ServiceSpec, guarding: Guarding) {
+    pub(super) fn end_guarding(&mut self, node: usize, spec: &ServiceSpec, (resource, guarding): (Resource, Guarding)) {
+        restored_by(spec, resource, guarding).for_each(|device| self.raise(node, device));
         for device in devices_of(spec) {
-            if guarding.restores() {
-                self.raise(node, device);
-            }
             if guarding == Guarding::ReleaseForRepair {
                 self.machines[node].host.devices.guards.insert(device, Guard::Lent);
             }
         }
         match guarding {
             Guarding::ReleaseForRepair => self.count_service("repairs"),
+            Guarding::RestoreRest => self.count_service("partial restores"),
             Guarding::RestoreAfterRepair => self.count_service("ended repairs"),
             _ => {}
         }

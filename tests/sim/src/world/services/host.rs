@@ -1,6 +1,7 @@
 //! The resources on one machine, and the agent's operations on them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use quorate::base::directives::ServiceRequest;
 use quorate::base::guards::Guarding;
@@ -12,7 +13,7 @@ use quorate::cluster::services::spec::ServiceSpec;
 
 use super::guards::Devices;
 use super::progress::Reasons;
-use super::specs::{is_endpoint, is_mount, is_required, resources_of};
+use super::specs::{is_daemon, is_endpoint, is_mount, is_required, needed_of, resources_of};
 use super::{Call, Defect, Resource};
 use crate::fault::DeadStop;
 use crate::queue::{MS, Micros, S};
@@ -104,15 +105,23 @@ impl Host {
         self.held.range(resources_of(spec)).any(|(_, held)| held.by_agent)
     }
 
-    /// Has the stop of one of its resources begun, and not succeeded?
-    pub(super) fn is_stopping(&self, spec: &ServiceSpec) -> bool {
-        let is_stop = |job: &Job| job.service == spec.id && job.operation == Operation::Stop;
-        self.jobs.iter().any(is_stop) || self.stuck.range(resources_of(spec)).next().is_some()
+    /// Has the stop of one of these resources begun, and not succeeded?
+    pub(super) fn is_stopping(&self, resources: Range<Resource>) -> bool {
+        let is_stop = |job: &Job| resources.contains(&job.resource) && job.operation == Operation::Stop;
+        self.jobs.iter().any(is_stop) || self.stuck.range(resources).next().is_some()
     }
 
     pub(super) fn runs(&self, spec: &ServiceSpec) -> bool {
-        resources_of(spec)
-            .all(|resource| is_required(resource) || self.held.get(&resource).is_some_and(|held| held.works))
+        self.runs_all(needed_of(spec))
+    }
+
+    pub(super) fn runs_all(&self, mut resources: Range<Resource>) -> bool {
+        resources.all(|resource| is_required(resource) || self.held.get(&resource).is_some_and(|held| held.works))
+    }
+
+    /// Is the resource optional in the definition by which the agent works?
+    pub(super) fn is_optional(&self, service: ServiceId, resource: Resource) -> bool {
+        self.specs.iter().any(|spec| spec.id == service && resource >= needed_of(spec).end)
     }
 }
 
@@ -166,7 +175,15 @@ impl World {
         if !specs().eq(&machine.host.specs) {
             let is_known = |spec| machine.host.specs.contains(spec) || core.settings().services.contains(spec);
             assert!(specs().all(is_known), "the agent has no other definition");
-            machine.host.specs = specs().cloned().collect();
+            let before = std::mem::replace(&mut machine.host.specs, specs().cloned().collect());
+            let is_changed = |new: &&ServiceSpec| {
+                before.iter().any(|old| old.id == new.id && old.resources_digest != new.resources_digest)
+            };
+            let kept = specs().filter(is_changed).filter(|new| machine.host.owns(new));
+            for service in kept.map(|spec| spec.id).collect::<Vec<_>>() {
+                machine.host.reasons.changed.insert(service.0);
+                *self.counters.services.entry("changes that keep resources".into()).or_default() += 1;
+            }
             let starting = core.supervised().filter(|it| it.is_starting).flat_map(|it| resources_of(it.spec));
             machine.host.inherited = machine.host.held.keys().copied().chain(starting).collect();
         }
@@ -205,7 +222,7 @@ impl World {
             self.check_reason(call, &spec, view);
         }
         self.services.calls.push(call);
-        let is_refused = guarding.releases() && !self.lift_guards(node, &spec);
+        let is_refused = guarding.releases() && !self.lift_guards(node, &spec, resource);
         if starts && !is_refused {
             self.check_mount_is_released(call);
         }
@@ -328,14 +345,22 @@ impl World {
         }
         if guarding != Guarding::Keep && !matches!(outcome, Outcome::Failed(_)) {
             let spec = self.spec_of(node, &job).clone();
-            self.end_guarding(node, &spec, guarding);
+            self.end_guarding(node, &spec, (resource, guarding));
         }
         let disk = self.disk_of(resource);
         let host = &mut self.machines[node].host;
         if outcome.is_io_error() {
             host.reasons.disk_faults.insert(disk, self.now);
         }
-        if let Outcome::Failed(fault) = outcome
+        // S15: such a failure is a reason to stop this resource, and no other.
+        if host.is_optional(service, resource) {
+            if matches!(outcome, Outcome::Failed(_)) && operation != Operation::Probe {
+                host.reasons.failed_optional.insert(resource);
+                self.count_service("failed optional resources");
+            } else if operation == Operation::Start {
+                host.reasons.failed_optional.remove(&resource);
+            }
+        } else if let Outcome::Failed(fault) = outcome
             && operation != Operation::Probe
             && guarding != Guarding::ReleaseForRepair
             && fault != Fault::Upgrading
@@ -361,8 +386,9 @@ impl World {
             return false;
         }
         let since_ms = *host.unanswered_ms.entry(job.resource).or_insert(job.begun_ms);
-        let mut resources = host.specs.iter().filter(|spec| spec.id == job.service).flat_map(|spec| &spec.resources);
-        let Some(resource) = resources.find(|resource| resource.digest == job.resource) else { return false };
+        let specs = host.specs.iter().filter(|spec| spec.id == job.service);
+        let mut resources = specs.flat_map(|spec| resources_of(spec).zip(&spec.resources));
+        let Some((_, resource)) = resources.find(|(number, _)| *number == job.resource) else { return false };
         // The core may read its clock a little later, and does not count a longer standstill.
         machine.clock.ms(self.now) + STANDSTILL_MS < since_ms + 3 * u64::from(resource.check_timeout_ms)
     }
@@ -392,7 +418,9 @@ impl World {
             Outcome::Done if job.operation == Operation::Probe && is_mount(job.resource) => {
                 self.verify_outcome(node, job.resource)
             }
-            done @ (Outcome::Done | Outcome::DoneAfterIoError) if job.guarding.restores() => {
+            done @ (Outcome::Done | Outcome::DoneAfterIoError)
+                if job.guarding.restores() || job.guarding == Guarding::RestoreRest =>
+            {
                 self.restore_outcome(node, self.spec_of(node, job), (job.resource, job.guarding), done)
             }
             outcome => Some(outcome),
@@ -410,7 +438,7 @@ impl World {
         let path = &disk.paths[node];
         let is_dead = !endpoint && (path.unplugged || path.hung_until > self.now);
         let fails_all = disk.unmapped_until > self.now || path.errors == 1_000_000;
-        let is_daemon = job.resource % 4 == 2;
+        let is_daemon = is_daemon(job.resource);
         let is_claimed = self.machines[node].host.devices.is_claimed(job.resource);
         let is_forgotten = || is_daemon && self.supervised(node, job).is_some_and(|it| it.is_forgotten);
         let is_fresh = self.now < self.machines[node].host.up_at + MOUNT_UNDER_WAY;

@@ -138,8 +138,7 @@ impl World {
             }
             Incident::Stray => self.start_by_hand(node, daemon),
             Incident::StartByHand if is_required(resource) => {}
-            // A backup has frozen the mount under the daemon. It gets no incident of its own, which would change the
-            // incidents of the kept seeds.
+            // A backup has frozen the mount under the daemon.
             Incident::Defect(Defect::Hangs(Operation::Check)) if is_mount(resource) && length.is_multiple_of(2) => {
                 self.add_defect(Defect::Warns(Operation::Check), nodes, resource, length);
                 self.add_defect(Defect::Hangs(Operation::Check), nodes, daemon, length);

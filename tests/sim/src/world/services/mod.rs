@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `specs` | the services of a seed, and their changes |
 //! | `host` | the resources on one machine, and the agent's operations on them |
-//! | `guards` | the guards of the devices, the programs that write to them, and X4 to X6 |
+//! | `guards` | the guards of the devices, the programs that write to them, and X4 to X6 and X9 |
 //! | `repairs` | faults of guards, such programs, and operators who repair |
 //! | `incidents` | faults of resources, shutdowns, and operators |
 //! | `safety` | V1 to V7, judged by the resources that are really active |
@@ -37,7 +37,7 @@ pub use guards::{Access, Guard};
 pub(super) use host::Host;
 pub use incidents::Defect;
 pub(super) use specs::draw_specs;
-pub use specs::{Resource, service_spec};
+pub use specs::{Resource, edit_resource, service_spec};
 
 /// Hanging operations and leases are polled at this interval.
 const TICK: Micros = 100 * MS;

@@ -10,8 +10,8 @@ use quorate::cluster::event::DiskRole;
 use quorate::cluster::services::spec::ServiceSpec;
 
 use super::safety::{is_listed, rivals};
-use super::specs::{devices_of, resources_of};
-use super::{Call, Guard, Resource};
+use super::specs::{devices_of, have_same_resources, resources_of, unchanged_of};
+use super::{Call, Guard, Host, Resource};
 use crate::queue::{MS, Micros, S};
 use crate::world::machine::{Input, Power};
 use crate::world::{World, node_id};
@@ -30,6 +30,12 @@ pub(super) struct Reasons {
     /// For each service, the last view under which there was one. An order may be delayed for as long as its view
     /// lasts, so only a start under another view ends a reason.
     by_service: BTreeMap<u16, Option<ViewId>>,
+    /// S14: likewise, for each service that a configuration has changed, with the first resource that may be stopped.
+    by_change: BTreeMap<u16, (Option<ViewId>, Resource)>,
+    /// The services that this node has kept through a change, and that have not run here since.
+    pub changed: BTreeSet<u16>,
+    /// S15: the optional resources that have failed since their start.
+    pub failed_optional: BTreeSet<Resource>,
     view: Option<ViewId>,
     /// The resources that did not start, or lack a link or a requirement, until a check passes. Their service may move.
     unfit: BTreeSet<Resource>,
@@ -78,6 +84,15 @@ impl World {
                 && (machine.host.specs.iter().any(is_tainted) || !machine.host.stuck.is_empty());
             let for_all = may_be_evicted || !self.has_lease(node) || view.directives.drained.contains(core.id());
             reasons.view = Some(view.id);
+            self.note_changes(core, &machine.host, &mut reasons);
+            // The owner gives way to a node that has one of the new resources, or whose writes to one may still arrive.
+            let changed = reasons.changed.clone();
+            let is_tainted_elsewhere = |spec: &ServiceSpec| {
+                self.machines.iter().any(|other| other.index != node && self.may_be_tainted(&other.host.reasons, spec))
+            };
+            let may_yield = |spec: &ServiceSpec| {
+                changed.contains(&spec.id.0) && (self.was_meddled(spec) || is_tainted_elsewhere(spec))
+            };
             // While no view could record a stop, it holds wherever it was typed.
             let is_stopped = |spec: &ServiceSpec| view.members.iter().any(|by| self.has_typed_stop(by, spec.id));
             let unwanted = machine.host.specs.iter().filter(|spec| {
@@ -87,6 +102,7 @@ impl World {
                     || view.members.iter().any(|by| self.has_pending_stop(by, spec.id))
                     || !lost.intersection(spec.disks).is_empty()
                     || self.is_mounted_by_hand(spec)
+                    || may_yield(spec)
                     || self.is_unwanted(core, view, spec)
             });
             unwanted.for_each(|spec| reasons.note(spec.id));
@@ -98,6 +114,23 @@ impl World {
             reasons.answered_ms.insert(usize::from(*disk), outcome.is_ok().then_some(machine.stepped_ms));
         }
         self.machines[node].host.reasons = reasons;
+    }
+
+    /// S14: a change is no reason to stop the resources before the first changed one, if they all work.
+    fn note_changes(&self, core: &Node, host: &Host, reasons: &mut Reasons) {
+        for old in &host.specs {
+            let Some(new) = core.settings().services.iter().find(|new| new.id == old.id) else { continue };
+            if have_same_resources(old, new) && host.runs(new) {
+                reasons.changed.remove(&old.id.0);
+            }
+            if have_same_resources(old, new) {
+                continue;
+            }
+            let unchanged = unchanged_of(old, new);
+            let first = if host.runs_all(unchanged.clone()) { unchanged.end } else { unchanged.start };
+            let before = reasons.by_change.get(&old.id.0).map_or(first, |(_, before)| *before);
+            reasons.by_change.insert(old.id.0, (reasons.view, first.min(before)));
+        }
     }
 
     /// A paused node takes no step while a stop is pending, and may find the order for it when it resumes.
@@ -134,8 +167,7 @@ impl World {
     /// Whether an operator or the configuration wants the service stopped on this node.
     fn is_unwanted(&self, core: &Node, view: &View, started: &ServiceSpec) -> bool {
         let (me, specs) = (core.id(), &core.settings().services);
-        let same = |spec: &&ServiceSpec| spec.id == started.id && resources_of(spec) == resources_of(started);
-        let Some(spec) = specs.iter().find(same) else { return true };
+        let Some(spec) = specs.iter().find(|spec| spec.id == started.id) else { return true };
         let directive = view.directives.of(spec.id);
         let mut preferred = spec.nodes.iter().take_while(|node| **node != me);
         let fails_back = spec.failback && preferred.any(|node| view.members.contains(*node));
@@ -157,6 +189,14 @@ impl World {
         let excused = is_stray || self.has_typed_stop(call.node, service);
         let host = &mut self.machines[call.node.index()].host;
         let is_unfit = host.reasons.unfit.range(resources_of(spec)).next().is_some();
+        let by_change = host.reasons.by_change.get(&service.0).copied();
+        let has_failed = host.reasons.failed_optional.contains(&call.resource) || host.stuck.contains(&call.resource);
+        let is_optional = host.is_optional(service, call.resource);
+        let excused =
+            excused || (is_optional && has_failed) || by_change.is_some_and(|(_, first)| call.resource >= first);
+        if call.operation == Operation::Start && by_change.is_some_and(|(under, _)| under != Some(view)) {
+            host.reasons.by_change.remove(&service.0);
+        }
         match (call.operation, host.reasons.by_service.get(&service.0)) {
             (Operation::Start, Some(under)) if *under != Some(view) => _ = host.reasons.by_service.remove(&service.0),
             (Operation::Stop, None) if !(excused || host.shutting_down || is_unfit) => {
@@ -221,7 +261,7 @@ impl World {
             _ if flags.contains(Flags::FROZEN) || !view.members.iter().all(idle) => false,
             _ if self.is_lent(spec) || !view.members.iter().all(is_guarded) => false,
             [] => !view.members.iter().any(|node| allowed(node) && apart(node)),
-            [owner] => allowed(owner) && host(owner).runs(spec),
+            [owner] => allowed(owner) && host(owner).runs_all(resources_of(spec)),
             _ => false,
         }
     }

@@ -6,7 +6,7 @@ use quorate::base::service::Operation;
 use quorate::base::{NodeId, ServiceId, ViewId};
 use quorate::cluster::services::spec::ServiceSpec;
 
-use super::specs::{is_endpoint, is_required, resources_of};
+use super::specs::{have_same_resources, is_endpoint, is_required, needed_of, resources_of};
 use super::{Call, Defect, Host, Resource};
 use crate::queue::{MS, Micros};
 use crate::world::machine::Machine;
@@ -109,7 +109,10 @@ impl World {
             let mut missing = self.defects_of(node.index(), Defect::NotMounted);
             missing.any(|(it, since)| is_required(it) && (all.start..resource).contains(&it) && since < last())
         };
-        let later_held = || host.held.range(resource + 1..all.end).any(|(_, held)| held.by_agent);
+        // S15: a restart in place leaves an optional resource whose stop has failed.
+        let is_left = |later: Resource| later >= needed_of(spec).end && host.stuck.contains(&later);
+        let later_held = || host.held.range(resource + 1..all.end).any(|(it, held)| held.by_agent && !is_left(*it));
+        let is_configured = configured.is_some_and(|configured| have_same_resources(configured, spec));
         let rules = [
             (
                 "V1",
@@ -117,7 +120,7 @@ impl World {
                 "out of order",
             ),
             ("V1", stops && later_held(), "out of order"),
-            ("V2", starts && configured.map(resources_of) != Some(all.clone()), "by an outdated configuration"),
+            ("V2", starts && !is_configured, "by an outdated configuration"),
             ("V1", starts && !active, "before the activation"),
             ("S10", starts && lacks_mount(), "without the mount that it requires"),
             ("V5", starts && !self.has_quorum(node), "without quorum"),
@@ -135,7 +138,7 @@ impl World {
     /// Checks a release for a repair that a node begins under this view.
     pub(super) fn check_repair(&mut self, Call { node, resource, .. }: Call, spec: &ServiceSpec, view: ViewId) {
         let wishes = self.checker.wishes(view, spec.id, node);
-        let configured = self.checker.history_of(view, spec.id).next().map(|(_, spec)| resources_of(spec));
+        let configured = self.checker.history_of(view, spec.id).next().map(|(_, spec)| spec);
         let active = self.checker.views.get(&view).is_some_and(|known| known.active.is_some());
         let mut typed = self.services.typed.iter().map(|(_, typed)| typed);
         let is_asked = typed.any(|it| it.is_repair() && (it.service, it.node) == (spec.id, Some(node)));
@@ -147,7 +150,7 @@ impl World {
             ("X6", !wishes.stopped, "although the service was not stopped"),
             ("X6", !active, "before the activation"),
             ("X6", self.machines.iter().any(is_holder), "while another node holds the service"),
-            ("V2", configured != Some(resources_of(spec)), "by an outdated configuration"),
+            ("V2", configured.is_none_or(|it| !have_same_resources(it, spec)), "by an outdated configuration"),
             ("V5", !self.has_quorum(node), "without quorum"),
             ("V6", wishes.frozen, "although the service was frozen"),
         ];
@@ -245,7 +248,7 @@ impl World {
         let started = host.started_under.get(&service.0).copied().unwrap_or(ViewId::ZERO);
         let forced = self.checker.is_forced_since(started, service)
             || host.typed.iter().any(|typed| typed.service == service && typed.force);
-        let has_run = spec.is_some_and(|spec| resources_of(spec).all(|it| self.services.checked.contains(&it)));
+        let has_run = spec.is_some_and(|spec| needed_of(spec).all(|it| self.services.checked.contains(&it)));
         let is_well = |other: &ServiceSpec| {
             other.id != service
                 && host.owns(other)

@@ -15,7 +15,7 @@ use crate::world::{World, node_id};
 /// mount, daemon, address; but a required mount takes the place of every second volume group.
 pub type Resource = u32;
 
-/// The resources of a service are consecutive and within one block. No two services of a configuration share a block.
+/// The resources of a service are consecutive and within one block. Two services share a block only after a split.
 const BLOCK: u32 = 8;
 
 pub(super) fn is_endpoint(resource: Resource) -> bool {
@@ -30,9 +30,51 @@ pub(super) fn is_mount(resource: Resource) -> bool {
     resource % 4 == 1
 }
 
-/// The resources of a service. The number of the first one serves as their digest.
+pub(super) fn is_daemon(resource: Resource) -> bool {
+    resource % 4 == 2
+}
+
+/// The `settings_digest` of a resource is its number, and this much more for each edit of its settings.
+const EDIT: u32 = 1 << 16;
+
+/// The resources of a service.
 pub(super) fn resources_of(spec: &ServiceSpec) -> Range<Resource> {
-    spec.resources_digest..spec.resources_digest + spec.resources.len() as u32
+    let first = spec.resources[0].settings_digest % EDIT;
+    first..first + spec.resources.len() as u32
+}
+
+/// Those without which the service does not run.
+pub(super) fn needed_of(spec: &ServiceSpec) -> Range<Resource> {
+    let first = resources_of(spec).start;
+    first..first + spec.resources.iter().filter(|resource| !resource.optional).count() as u32
+}
+
+/// The first resources of `old`, as far as `new` has them with the same settings.
+pub(super) fn unchanged_of(old: &ServiceSpec, new: &ServiceSpec) -> Range<Resource> {
+    let settings = |spec: &ServiceSpec, at: usize| spec.resources.get(at).map(|it| it.settings_digest);
+    let changed = (0..old.resources.len()).find(|at| settings(old, *at) != settings(new, *at));
+    let all = resources_of(old);
+    all.start..changed.map_or(all.end, |at| all.start + at as u32)
+}
+
+/// Have both the same resources, with the same settings?
+pub(super) fn have_same_resources(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    one.resources.len() == other.resources.len() && unchanged_of(one, other) == resources_of(one)
+}
+
+fn renew_digest(spec: &mut ServiceSpec) {
+    let add = |digest: u32, it: &ResourceSpec| (digest ^ it.settings_digest).wrapping_mul(0x0100_0193).rotate_left(5);
+    spec.resources_digest = spec.resources.iter().fold(1, add);
+}
+
+/// Gives the resource at this position other settings, such as the options of a mount. Only an address keeps its name.
+pub fn edit_resource(spec: &mut ServiceSpec, at: usize) {
+    let resource = &mut spec.resources[at];
+    resource.settings_digest += EDIT;
+    if resource.role != Role::Endpoint {
+        resource.digest = resource.settings_digest;
+    }
+    renew_digest(spec);
 }
 
 /// The devices of a service, each by the number of its mount.
@@ -49,17 +91,19 @@ pub fn service_spec(id: ServiceId, resources: Range<Resource>) -> ServiceSpec {
             _ => Role::Writer,
         },
         exclusive: is_mount(resource),
+        optional: false,
         digest: resource,
+        settings_digest: resource,
         check_digest: 0,
         start_ms: 10_000,
         stop_ms: 8_000,
         check_ms: 2_000,
         check_timeout_ms: 7_000,
     };
-    ServiceSpec {
+    let mut spec = ServiceSpec {
         id,
         digest: 0,
-        resources_digest: resources.start,
+        resources_digest: 0,
         nodes: Default::default(),
         failback: false,
         apart_from: ServiceSet::EMPTY,
@@ -68,7 +112,52 @@ pub fn service_spec(id: ServiceId, resources: Range<Resource>) -> ServiceSpec {
         restarts: 1,
         restart_window_ms: 60_000,
         resources: resources.map(resource).collect(),
+    };
+    renew_digest(&mut spec);
+    spec
+}
+
+/// The same service with other resources. Those that it has already keep their settings, and none is optional.
+fn with_resources(spec: &ServiceSpec, resources: Range<Resource>) -> ServiceSpec {
+    let mut next = ServiceSpec { resources: service_spec(spec.id, resources.clone()).resources, ..spec.clone() };
+    for (resource, new) in resources.zip(&mut next.resources) {
+        if let Some(at) = resources_of(spec).position(|old| old == resource) {
+            *new = ResourceSpec { optional: false, ..spec.resources[at] };
+        }
     }
+    renew_digest(&mut next);
+    next
+}
+
+/// Ends the service with its last daemon, and makes that optional, if a resource that can be started precedes it.
+fn make_daemon_optional(spec: &mut ServiceSpec) {
+    let all = resources_of(spec);
+    let Some(daemon) = all.clone().skip(1).rfind(|resource| is_daemon(*resource)) else { return };
+    *spec = with_resources(spec, all.start..daemon + 1);
+    spec.resources.last_mut().expect("the daemon").optional = true;
+}
+
+/// Changes the end of a service, and leaves its first resource alone. Returns a service that is split off.
+fn reshape(rng: &mut Rng, spec: &mut ServiceSpec, free_id: ServiceId) -> Option<ServiceSpec> {
+    let Range { start, end } = resources_of(spec);
+    // A requirement alone is no service.
+    let least_end = start + 1 + u32::from(is_required(start));
+    let other_end = rng.between(least_end.into(), ((start / BLOCK + 1) * BLOCK).into()) as u32;
+    match rng.below(6) {
+        0 if other_end < end && !(other_end..end).all(is_required) => {
+            let rest = ServiceSpec { id: free_id, ..with_resources(spec, other_end..end) };
+            *spec = with_resources(spec, start..other_end);
+            return Some(rest);
+        }
+        0..=2 => *spec = with_resources(spec, start..other_end),
+        3 => edit_resource(spec, (other_end.min(end) - 1 - start) as usize),
+        _ if needed_of(spec).end < end => *spec = with_resources(spec, start..end),
+        _ => {
+            *spec = with_resources(spec, start..end.max(other_end));
+            make_daemon_optional(spec);
+        }
+    }
+    None
 }
 
 fn draw_spec(rng: &mut Rng, id: ServiceId, block: u32, options: &Options) -> ServiceSpec {
@@ -81,8 +170,9 @@ fn draw_spec(rng: &mut Rng, id: ServiceId, block: u32, options: &Options) -> Ser
         }
     }
     spec.failback = rng.coin();
-    // Without this draw the kept seeds would get other services.
-    rng.bits();
+    if rng.below(4) == 0 {
+        make_daemon_optional(&mut spec);
+    }
     (spec.restarts, spec.restart_window_ms) = (rng.pick(&[0, 1, 3]), rng.pick(&[5_000, 60_000]));
     if rng.below(4) == 0 {
         for resource in &mut spec.resources {
@@ -132,20 +222,28 @@ impl World {
             return;
         }
         let (rng, specs, options) = (&mut self.services.rng, &mut settings.services, &self.options);
-        let block_of = |spec: &ServiceSpec| spec.resources_digest / BLOCK;
+        let block_of = |spec: &ServiceSpec| resources_of(spec).start / BLOCK;
         let free_id = (1..u16::MAX).map(ServiceId).find(|id| specs.iter().all(|spec| spec.id != *id));
         let free_block = (0..u32::MAX).find(|block| specs.iter().all(|spec| block_of(spec) != *block));
         let (free_id, free_block) = free_id.zip(free_block).expect("few are in use");
         let [one, other] = [(); 2].map(|()| rng.below(specs.len() as u64) as usize);
-        let changed = specs.get(one).map(|spec| spec.resources_digest);
-        match if specs.is_empty() { 0 } else { rng.below(8) } {
+        let changed = specs.get(one).map(|spec| resources_of(spec).end - 1);
+        match if specs.is_empty() { 0 } else { rng.below(14) } {
             0 if specs.len() < SERVICES_MAX => specs.extend([draw_spec(rng, free_id, free_block, options)]),
             1 => _ = specs.remove(one),
             2 => specs[one].id = free_id,
             3 => specs.swap(one, other),
             4 => (specs[one].id, specs[other].id) = (specs[other].id, specs[one].id),
             5 | 6 => specs[one] = draw_spec(rng, specs[one].id, block_of(&specs[one]), options),
+            8.. => {
+                let rest = reshape(rng, &mut specs[one], free_id);
+                specs.extend(rest.filter(|_| specs.len() < SERVICES_MAX));
+            }
             _ => return,
+        }
+        // A service that has grown replaces those whose resources it has got.
+        if let Some((id, own)) = specs.get(one).map(|spec| (spec.id, resources_of(spec))) {
+            specs.retain(|other| other.id == id || !resources_of(other).any(|resource| own.contains(&resource)));
         }
         draw_rivals(rng, specs);
         changed.into_iter().for_each(|resource| self.break_changed_script(resource));
@@ -155,8 +253,9 @@ impl World {
 
     pub(in crate::world) fn log_services(&mut self, specs: &[ServiceSpec]) {
         for spec @ ServiceSpec { id, nodes, failback, apart_from, .. } in specs {
-            let resources = resources_of(spec);
-            self.log(|| format!("{id:?}: {resources:?} on {nodes:?}, failback {failback}, apart {apart_from:?}"));
+            let (all, needed) = (resources_of(spec), needed_of(spec));
+            let resources = format!("{all:?} (needs {needed:?}, digest {:x})", spec.resources_digest);
+            self.log(|| format!("{id:?}: {resources} on {nodes:?}, failback {failback}, apart {apart_from:?}"));
         }
     }
 }

@@ -13,7 +13,7 @@ use quorate::cluster::status::service::{Condition, ServiceStatus};
 use quorate::health::{Facts, HostState, Onsets, Severity, Trouble, Troubles, assess, state};
 
 use super::Defect;
-use super::specs::{is_endpoint, is_required, resources_of};
+use super::specs::{is_endpoint, is_required, needed_of, resources_of};
 use crate::queue::{Micros, S};
 use crate::world::machine::Power;
 use crate::world::{World, node_id};
@@ -147,8 +147,8 @@ impl World {
             };
             machine.power == Power::On
                 && machine.host.runs(spec)
-                && !machine.host.is_stopping(spec)
-                && resources_of(spec).all(works)
+                && !machine.host.is_stopping(needed_of(spec))
+                && needed_of(spec).all(works)
         };
         (0..self.machines.len()).filter(|node| serves(*node)).map(node_id).collect()
     }
@@ -245,8 +245,12 @@ impl World {
             // A service that may use a dead disk is not checked, even if it uses another one just now. Nor can a node
             // know what a silent owner does.
             let can_know = !matches!(service.condition(), Condition::Unchecked | Condition::Silent);
+            // The stop of a service begins with its optional resources, and clients notice nothing of that.
+            let resources = resources_of(&self.settings.services[index]);
+            let may_be_ending =
+                spell.servers.iter().any(|it| self.machines[it.index()].host.is_stopping(resources.clone()));
             let is_called_down = lasting.has(Trouble::ServiceDown.after(0).of_service(index));
-            if serves && known_for > WELL_WITHIN && is_called_down && can_know {
+            if serves && known_for > WELL_WITHIN && is_called_down && can_know && !may_be_ending {
                 return Some(format!("says that service {index} is down, which has served for {} s", known_for / S));
             }
         }
