@@ -12,6 +12,8 @@ use quorate_lab::local::Socket;
 use xtask::build;
 use xtask::process::{self, Process};
 
+use crate::spread::spread;
+
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_EVERY: Duration = Duration::from_millis(1);
 
@@ -43,11 +45,6 @@ impl Guards {
         }
         Ok(())
     }
-}
-
-fn spread(mut times: Vec<Duration>) -> String {
-    times.sort();
-    [0, times.len() / 2, times.len() - 1].map(|at| times[at].as_millis().to_string()).join(" / ")
 }
 
 /// A cluster of one emulated node, whose service mounts loop devices.

@@ -1,10 +1,12 @@
 //! `cargo xtask bench`: measurements. They are no tests, because their figures depend on the machine.
 
+mod changes;
 mod compare;
 mod guards;
 mod latency;
 mod locks;
 mod size;
+mod spread;
 
 use std::process::ExitCode;
 
@@ -22,6 +24,7 @@ struct Bench {
 #[derive(FromArgs)]
 #[argh(subcommand)]
 enum Command {
+    Changes(changes::Changes),
     Compare(compare::Compare),
     Guards(guards::Guards),
     Latency(latency::Latency),
@@ -32,6 +35,7 @@ enum Command {
 
 fn main() -> ExitCode {
     process::exit_code(match argh::from_env::<Bench>().command {
+        Command::Changes(changes) => changes.run(),
         Command::Compare(compare) => compare.run(),
         Command::Guards(guards) => guards.run(),
         Command::Latency(latency) => latency.run(),

@@ -1,4 +1,4 @@
-# Makes the machines n1, n2 and n3 out of namespaces, in the current directory.
+# Makes the machines n1 to n$2 out of namespaces, in the current directory.
 # They share the files sdb and sdc as disks. `bin/ssh HOST COMMAND` enters one,
 # and first runs its /etc/login.
 set -e
@@ -29,7 +29,7 @@ chmod +x /run/lib/quorate/refresh-initramfs
 mount -t overlay none -o lowerdir=/run/lib:/usr/lib /usr/lib
 
 ip link add switch up type bridge
-for n in 1 2 3; do
+for n in $(seq "$2"); do
 	ip netns add n$n
 	ip link add port$n up master switch type veth peer eth0 netns n$n
 	ip -n n$n address add 10.0.0.$n/24 dev eth0
@@ -40,7 +40,7 @@ for n in 1 2 3; do
 	mkdir -p n$n/quorate n$n-run n$n-card/device
 	ip netns exec n$n cat /sys/class/net/eth0/address >n$n-card/address
 	cp -a /etc/alternatives /etc/ld.so.cache /etc/mke2fs.conf n$n
-	printf '10.0.0.%s n%s\n' 1 1 2 2 3 3 >n$n/hosts
+	seq "$2" | sed 's/.*/10.0.0.& n&/' >n$n/hosts
 	echo PRETTY_NAME=Debian >n$n/os-release
 done
 

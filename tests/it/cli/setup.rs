@@ -22,7 +22,7 @@ impl Machines {
     pub(super) fn new(test: &str) -> Option<Machines> {
         inside("true").then(|| {
             let dir = TestDir::new(test);
-            let arguments = ["-c", include_str!("machines.sh"), "sh", env!("CARGO_BIN_EXE_quorate")];
+            let arguments = ["-c", include_str!("machines.sh"), "sh", env!("CARGO_BIN_EXE_quorate"), "3"];
             assert!(Command::new("sh").args(arguments).current_dir(&dir.0).status().unwrap().success());
             Machines(dir)
         })
