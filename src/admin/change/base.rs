@@ -7,17 +7,18 @@ use std::time::{Duration, Instant};
 use smol::block_on;
 
 use super::running;
-use super::texts::{self, Parcel};
+use super::texts::{self, Parcel, TEXTS};
+use crate::admin::machines::hosts::login;
 use crate::admin::machines::remote::Machine;
 use crate::admin::machines::survey::Survey;
 use crate::admin::text::file;
 use crate::admin::text::rebase::rebase;
-use crate::admin::text::source::SOURCE;
+use crate::admin::text::source::{SOURCE, Source};
 use crate::admin::voice::remark;
-use crate::api::report::{ConfigStatus, Gate};
+use crate::api::report::{ConfigStatus, Gate, Nodes};
 use crate::api::{Client, Exit, Failure, Reply, State};
 use crate::config::schema::text;
-use crate::config::{Cluster, Revision, blob};
+use crate::config::{Cluster, Node, Revision, blob};
 use crate::ui::query::SocketQuery;
 
 /// One slow answer on a busy machine must not end a change.
@@ -82,6 +83,24 @@ impl Base {
         let answer = block_on(link.run("quorate child get-config", ANSWER_WITHIN.as_secs() * 2));
         let parcel = Parcel::from_json(&answer.map_err(|why| (Exit::Config, why))?)?;
         Base::new(parcel.cluster()?, parcel.text)
+    }
+
+    /// Takes the text from another member if this machine has missed the change, and with it new comments and notes.
+    pub(crate) fn fetch_missing_text(&mut self) {
+        let is_installed = texts::installed().is_some_and(|(installed, _)| installed == self.revision);
+        if is_installed || texts::stored().is_empty() || texts::read(self.revision).is_some() {
+            return;
+        }
+        let Ok(nodes) = Client::new(None).report::<Nodes>() else { return };
+        let is_other_member = |node: &&Node| nodes.machines().any(|it| node.name == *it.name && it.member && !it.local);
+        let (source, script) = (Source(self.text.clone()), format!("cat {TEXTS}/{}.toml", self.revision));
+        let ask = |host: String| block_on(Machine::connect(&host).ok()?.run(&script, ANSWER_WITHIN.as_secs())).ok();
+        let hosts = self.cluster.nodes.iter().filter(is_other_member).filter_map(|node| login(&source, node));
+        if let Some(text) = hosts.into_iter().find_map(ask) {
+            // Without the copy, the next call only asks again.
+            _ = texts::store(self.revision, &text);
+            self.text = text;
+        }
     }
 
     /// The answer to [`Base::fetch`].

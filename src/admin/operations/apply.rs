@@ -96,7 +96,8 @@ pub fn get() -> Result<Active, Failure> {
         let why = "The text has secrets, so run it as root. `quorate config show --running` leaves them out.";
         return Err((Exit::Permission, why.into()));
     }
-    let base = Base::of_this_machine(None)?;
+    let mut base = Base::of_this_machine(None)?;
+    base.fetch_missing_text();
     let draft = fs::read_to_string(SOURCE).ok().filter(|draft| texts::has_edits(draft, &[&base.text]));
     let pending = Client::new(None).report::<ConfigStatus>().ok().and_then(|status| status.staged);
     Ok(Active { base, draft, pending: pending.map(|stamp| stamp.version) })
