@@ -59,7 +59,7 @@ impl Hosts {
         let others: Vec<String> = given.iter().filter(|host| !is_own(host)).cloned().collect();
         let mut hosts =
             Hosts { links: vec![local], surveys: vec![own], hanging: Vec::new(), tried: Vec::new(), visit, locks };
-        hosts.add(&others).into_iter().for_each(|why| plan.refuse(why.into()));
+        hosts.add(&others, true).into_iter().for_each(|why| plan.refuse(why.into()));
         Ok(hosts)
     }
 
@@ -69,7 +69,7 @@ impl Hosts {
         hosts.retain(|host| !given.contains(host) && !self.tried.contains(host));
         self.tried.extend(hosts.iter().cloned());
         let mut absent = Vec::new();
-        for failure in self.add(&hosts) {
+        for failure in self.add(&hosts, false) {
             match failure {
                 NoAccess::Absent(why) => absent.push(why),
                 NoAccess::Refused(why) => plan.refuse(why),
@@ -201,14 +201,22 @@ impl Hosts {
         answers
     }
 
-    /// Returns why machines could not be added.
-    fn add(&mut self, hosts: &[String]) -> Vec<NoAccess> {
+    /// Returns why machines could not be added. `are_named`: the operator has typed these names.
+    fn add(&mut self, hosts: &[String], are_named: bool) -> Vec<NoAccess> {
         let (mut links, mut failures) = (Vec::new(), Vec::new());
         // One after the other, since each may ask for a password.
         for host in hosts {
-            match Machine::connect(host).and_then(|link| self.lock(link)) {
-                Ok(link) => links.push(link),
-                Err(why) => failures.push(why),
+            match Machine::connect(host).map(|link| self.lock(link)) {
+                Ok(Ok(link)) => links.push(link),
+                Ok(Err(NoAccess::Refused(why))) if are_named => {
+                    failures.push(NoAccess::Refused(format!("{why} Also make sure that no machine is named twice.")));
+                }
+                // The other command may be waiting for the locks of this one.
+                Ok(Err(held @ NoAccess::Refused(_))) => {
+                    self.locks.clear();
+                    return vec![held];
+                }
+                Ok(Err(why)) | Err(why) => failures.push(why),
             }
         }
         let Visit { before, more, .. } = self.visit;
@@ -228,13 +236,9 @@ impl Hosts {
     }
 
     fn lock(&mut self, link: Machine) -> Result<Machine, NoAccess> {
-        let lock = self.visit.lock(&link).map_err(|why| match why {
-            NoAccess::Refused(why) => {
-                NoAccess::Refused(format!("{why} Also make sure that no machine is named twice."))
-            }
-            NoAccess::Absent(why) => {
+        let lock = self.visit.lock(&link).inspect_err(|why| {
+            if let NoAccess::Absent(why) = why {
                 self.hanging.push(why.clone());
-                NoAccess::Absent(why)
             }
         })?;
         self.locks.extend(lock);

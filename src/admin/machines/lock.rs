@@ -26,10 +26,13 @@ pub(crate) enum NoLock {
 
 impl Lock {
     pub fn take(machine: &Machine) -> Result<Lock, NoLock> {
-        // The holder of an interrupted command needs a moment to notice that.
+        // The holder of an interrupted command needs a moment to notice that. Of two commands that begin together,
+        // each has its own machine, and the one with the lower host name waits until the other has given up.
+        let own = quote(&rustix::system::uname().nodename().to_string_lossy());
         let script = format!(
             "set -e; {PREPARE}; cd /run/quorate; exec 9<command.lock\n\
-             flock -w 3 9 || {{ echo command; exit; }}\n\
+             wait_s=3; ! expr x$(cat /proc/sys/kernel/hostname) '>' x{own} >/dev/null || wait_s=8\n\
+             flock -w $wait_s 9 || {{ echo command; exit; }}\n\
              flock -n step.lock true || {{ echo waiting; flock -w {STEP_WAIT_S} step.lock true; }} ||\n\
              {{ echo step; exit; }}\n\
              echo locked; exec cat"

@@ -136,6 +136,7 @@ fn a_node_that_has_missed_a_change_catches_up_and_undoes_nothing() {
     fs::remove_file(login).unwrap();
     let active = machines.active("n2");
     assert!(active["draft"].is_null() && active["text"].as_str().unwrap().contains("= 7100"), "{active}");
+    assert_eq!(active["text"], machines.active("n1")["text"]);
     assert!(!machines.run("n2", "quorate setup --start later --yes").contains("Apply version"));
     machines.expect_everywhere(7100);
     assert!(machines.file("n2").unwrap().contains("# Slow storage."));
@@ -230,4 +231,24 @@ fn a_node_with_only_a_console_gets_a_change_from_its_peers() {
     }
     assert!(!machines.0.0.join("n2/visited").exists());
     machines.run("n2", "quorate config show --running | grep 'max_pause_ms = 7100'");
+}
+
+#[test]
+fn of_two_commands_that_begin_together_one_succeeds() {
+    let Some(Running { machines, .. }) = &Running::new("of_two_commands", "") else { return };
+    // Each has locked its own machine when it logs in to the other.
+    let meet = r#"case $1 in *command.lock*) touch met-$0; until [ -e met-n1 -a -e met-n2 ]; do sleep .05; done; esac"#;
+    for (host, pause_ms) in [("n1", 7100), ("n2", 7200)] {
+        machines.edit_draft(host, pause_ms);
+        fs::write(machines.0.0.join(host).join("login"), meet).unwrap();
+    }
+    std::thread::scope(|scope| {
+        scope.spawn(|| machines.expect("setup --start later --yes", 0, &["Apply version 2"]));
+        let said = machines.run("n2", "quorate setup --start later --yes --json; [ $? = 1 ]");
+        assert!(said.contains("Another quorate command is changing n1"), "{said}");
+    });
+    let active = machines.active("n2");
+    assert!(
+        active["text"].as_str().unwrap().contains("= 7100") && active["draft"].as_str().unwrap().contains("= 7200")
+    );
 }
