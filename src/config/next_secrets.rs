@@ -1,11 +1,11 @@
 //! The secrets that a node is given ahead of the change that uses them, so that they need not travel to it.
 //!
 //! They are a record behind the blob in the node's compiled file: the magic `QRTN`, the cluster secret, the signing key
-//! and a CRC-32C. They are no part of [`super::Cluster`], so no agent can pass them on, and the blob keeps its revision.
+//! and a CRC-32C. They are no part of [`Cluster`], so no agent can pass them on, and the blob keeps its revision.
 
 use core::fmt;
 
-use super::blob;
+use super::{Cluster, blob};
 use crate::base::{CRC32C, Key};
 
 const MAGIC: [u8; 4] = *b"QRTN";
@@ -24,6 +24,11 @@ pub struct NextSecrets {
 }
 
 impl NextSecrets {
+    /// Those of the configuration that is to come.
+    pub fn of(next: &Cluster) -> NextSecrets {
+        NextSecrets { key: next.key, signing_key: next.qdisk.as_ref().map_or([0; 32], |qdisk| qdisk.signing_key) }
+    }
+
     /// Those in a compiled file, if it has any.
     pub fn in_file(file: &[u8]) -> Option<NextSecrets> {
         let record: &[u8; RECORD_BYTES] = file.get(blob::without_padding(file).len()..)?.first_chunk()?;

@@ -2,7 +2,7 @@
 
 use super::base::Base;
 use super::version::{self, Claim, Standing};
-use super::{dropped, format, texts};
+use super::{dropped, format, texts, wwids};
 use crate::admin::machines::step::Plan;
 use crate::admin::machines::survey::{Survey, digest};
 use crate::admin::prepare::goal::{DraftFate, Goal};
@@ -52,6 +52,9 @@ impl Draft {
                 Ok(sentence) => sentence.into_iter().for_each(|sentence| plan.warn(sentence)),
                 Err(why) => plan.refuse(format!("{}: {why}", self.name)),
             }
+            let mut members = machines.iter().filter(|machine| machine.has("member"));
+            let keys = members.find_map(|machine| serde_json::from_str(machine.one("data-disks")).ok());
+            wwids::remember_given_up(&base.cluster, &mut next, keys.as_ref()).into_iter().for_each(|it| plan.warn(it));
             next.version = base.revision.version;
             is_active = next == base.cluster;
             goal.base = Some((base.revision, base.cluster.clone()));

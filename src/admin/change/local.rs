@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use super::apply::Offer;
 use super::base::{self, ANSWER_WITHIN};
 use super::version::{self, Claim, Standing};
-use super::{format, running, texts};
+use super::{format, running, texts, wwids};
 use crate::admin::text::file::{self, Loaded};
 use crate::admin::text::load::{load_and_warn, warn_of_mistakes};
 use crate::admin::voice::{self, remark, say};
@@ -126,6 +126,9 @@ impl Apply {
                 _ => format::choose(&running, &mut next, nodes.as_ref(), &self.is_off),
             };
             sentence.map_err(refuse)?.iter().for_each(say);
+            if !matches!(claim, Claim::Fixed(_)) {
+                wwids::remember_given_up(&running, &mut next, agent.report().ok().as_ref()).iter().for_each(say);
+            }
         }
         let as_active = file::encode(&self.file, &Cluster { version: active, ..(*next).clone() })?;
         let standing = Standing {

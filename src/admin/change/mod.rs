@@ -14,4 +14,4 @@ pub mod preview;
 pub(crate) mod running;
 pub(crate) mod texts;
 pub(crate) mod version;
-pub mod wwids;
+mod wwids;

@@ -15,7 +15,7 @@ use crate::admin::text::file::INSTALLED;
 use crate::admin::text::source::SOURCE;
 use crate::cluster::Settings;
 use crate::cluster::votes::{expected, quorum, votes_of};
-use crate::config::{Cluster, Revision, change};
+use crate::config::{Cluster, NextSecrets, Revision, change};
 
 const INSTALL: &str = "quorate child install-config\n";
 /// The compiled configuration under the name that it has in an image.
@@ -85,7 +85,7 @@ impl<'a> Change<'a> {
             });
             return self.store(&|machine| machine.config.is_empty() && !machine.host.is_empty(), plan);
         };
-        self.check_step(before, plan);
+        self.check_step(&self.with_given_secrets(before, &self.machines[proposer]), plan);
         let mut apply = format!("apply - --running-only --base {base}");
         apply.extend(options.is_off.iter().map(|node| format!(" --is-off {}", quote(node))));
         apply.extend(options.force.then_some(" --force"));
@@ -121,6 +121,16 @@ impl<'a> Change<'a> {
                  their names."
             ));
         }
+    }
+
+    /// For a machine that was given the new secrets beforehand, they are no change.
+    fn with_given_secrets(&self, before: &Cluster, machine: &Survey) -> Cluster {
+        let mut before = before.clone();
+        if let Some(given) = NextSecrets::in_file(&machine.config).filter(|it| *it == NextSecrets::of(self.cluster)) {
+            before.key = given.key;
+            before.qdisk.iter_mut().for_each(|qdisk| qdisk.signing_key = given.signing_key);
+        }
+        before
     }
 
     fn store(&self, is_due: &dyn Fn(&Survey) -> bool, plan: &mut Plan) {

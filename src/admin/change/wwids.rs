@@ -1,9 +1,12 @@
 //! Fills in the WWIDs that a configuration remembers, so that nobody has to write them.
 
+use crate::api::report::Keys;
+use crate::cluster::event::DiskRole;
 use crate::config::wwid::{self, GIVEN_UP_MAX, Wwid};
 use crate::config::{Cluster, Format};
 use crate::drv::disk::scan::Identity;
 use crate::drv::os::boot::resolve_device;
+use crate::ui::disk_changes::role_name;
 
 /// Keeps what `base` remembers, where `next` says nothing else. A template knows none of it.
 pub(super) fn inherit(base: &Cluster, next: &mut Cluster) {
@@ -29,12 +32,15 @@ pub(super) fn on_this_machine(device: &str) -> Option<Wwid> {
     wwid::in_name(identity.wwid()?)?.try_into().ok()
 }
 
-/// Adds the disks that `next` removes to `given_up`, if `is_given_up` says so of their index. Returns the plan's
+/// Adds the disks that `next` removes to `given_up`, if a member reports them as given up in `keys`. Returns the plan's
 /// sentences.
-pub fn remember_given_up(base: &Cluster, next: &mut Cluster, is_given_up: &dyn Fn(usize) -> bool) -> Vec<String> {
+pub(super) fn remember_given_up(base: &Cluster, next: &mut Cluster, keys: Option<&Keys>) -> Vec<String> {
+    let reported = keys.map_or(&[][..], |keys| &keys.disks);
+    let is_given_up =
+        |name: &str| reported.iter().any(|it| it.device == name && it.role == role_name(DiskRole::Dropped));
     let mut sentences = Vec::new();
-    for (index, disk) in base.disks() {
-        if next.data.iter().any(|kept| kept.device == disk.device) || !is_given_up(index) {
+    for disk in &base.data {
+        if next.data.iter().any(|kept| kept.device == disk.device) || !is_given_up(&disk.device) {
             continue;
         }
         let device = &disk.device;
@@ -85,7 +91,10 @@ mod tests {
     fn a_given_up_disk_is_remembered_until_a_file_says_otherwise() {
         let disks = ["device = 'lun:0'", "device = 'wwid:naa.61-part1'", "device = 'wwid:naa.62'", "device = 'lun:3'"];
         let (base, mut next) = (cluster("", &disks), cluster("", &disks[..1]));
-        let sentences = remember_given_up(&base, &mut next, &|index| index != 2);
+        let roles = [("wwid:naa.61-part1", "given-up"), ("wwid:naa.62", "active"), ("lun:3", "given-up")];
+        let reported = roles.map(|(device, role)| serde_json::json!({ "device": device, "role": role }));
+        let keys = serde_json::from_value(serde_json::json!({ "disks": reported })).unwrap();
+        let sentences = remember_given_up(&base, &mut next, Some(&keys));
         assert_eq!(next, cluster("given_up = ['naa.61']", &disks[..1]));
         assert!(sentences[0].contains("keep refusing naa.61") && sentences[1].contains("cannot remember lun:3"));
         for (keys, left) in [("", 1), ("given_up = []", 0)] {

@@ -8,8 +8,8 @@ use super::wishes::Wishes;
 use crate::admin::machines::step::Plan;
 use crate::admin::machines::survey::{Address, Survey, fields, is_plain, names};
 use crate::admin::text::source::SOURCE;
-use crate::config::Cluster;
 use crate::config::service::{Kind, in_network};
+use crate::config::{Cluster, NextSecrets};
 
 /// The version that all machines should have.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -184,7 +184,13 @@ pub(crate) fn gfs2_directory(directory: &str, machines: &[Survey], plan: &mut Pl
 
 /// Whether a machine has a key with which it cannot talk to nodes that have this configuration.
 pub(crate) fn has_other_key(machine: &Survey, cluster: &Cluster) -> bool {
-    machine.installed().is_some_and(|theirs| theirs.key != cluster.key && Some(theirs.key) != cluster.previous_key)
+    let is_named = |key| key == cluster.key || Some(key) == cluster.previous_key;
+    let was_given = NextSecrets::in_file(&machine.config).is_some_and(|next| is_named(next.key));
+    machine.installed().is_some_and(|theirs| !is_named(theirs.key) && !was_given)
+}
+
+fn data_devices(cluster: &Cluster) -> Vec<&str> {
+    cluster.data.iter().map(|disk| disk.device.as_str()).collect()
 }
 
 /// Refuses machines of another cluster. `cluster` is `None` if there is no file.
@@ -216,7 +222,8 @@ pub(crate) fn ownership(machines: &[Survey], cluster: Option<&Cluster>, plan: &m
         let Some(cluster) = cluster else { continue };
         if has_other_key(machine, cluster) {
             // With other disks it is another cluster of the same name.
-            if machine.has("member") || installed.as_ref().is_some_and(|theirs| theirs.data != cluster.data) {
+            let has_other_disks = installed.is_some_and(|theirs| data_devices(&theirs) != data_devices(cluster));
+            if machine.has("member") || has_other_disks {
                 plan.refuse(format!(
                     "{name} is in a cluster with a different cluster secret than {SOURCE} has. Use that cluster's \
                      file; to change the secret, keep the old secret as previous_key. To take {name} out of it, \

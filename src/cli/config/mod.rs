@@ -24,6 +24,7 @@ use crate::admin::text::import::{Given, import};
 use crate::admin::text::load::{load_and_warn, load_for_use};
 use crate::admin::text::services;
 use crate::api::{Client, Exit, Failure};
+use crate::config::NextSecrets;
 use crate::config::show;
 use crate::ui::messages::Count;
 
@@ -166,12 +167,19 @@ struct Compile {
     /// the file to write
     #[argh(option, short = 'o')]
     output: PathBuf,
+    /// the next configuration, whose new secrets a node gets with this file, so that they need not travel
+    #[argh(option, arg_name = "file")]
+    next_secrets: Option<PathBuf>,
 }
 
 impl Compile {
     fn run(&self) -> Result<Exit, Failure> {
-        let loaded = load_for_use(&self.file)?;
-        let blob = file::encode(&self.file, &loaded.cluster)?;
+        // The secret that is about to be replaced may be that of the examples.
+        let loaded = if self.next_secrets.is_some() { load_and_warn(&self.file) } else { load_for_use(&self.file) }?;
+        let mut blob = file::encode(&self.file, &loaded.cluster)?;
+        if let Some(next) = &self.next_secrets {
+            blob.extend(NextSecrets::of(&file::load_with(next, true)?.cluster).record());
+        }
         file::write(&self.output, &blob)?;
         print_text(format_args!("{}: {} bytes, version {}", self.output.display(), blob.len(), loaded.cluster.version));
         Ok(Exit::Ok)

@@ -29,7 +29,7 @@ planned! {
 }
 
 planned! {
-    /// Replace the cluster secret, which the nodes use to sign their messages. No node restarts.
+    /// Replace the cluster secret and the signing key of the quorum disk, also after a leak. No node restarts.
     #[argh(subcommand, name = "new-secret")]
     NewSecret {}
 }

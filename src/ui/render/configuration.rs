@@ -48,6 +48,9 @@ impl fmt::Display for WithNames<'_, Setback> {
 pub fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     let status = snapshot.status;
     writeln!(out, "Configuration {} is active here.", status.config)?;
+    if snapshot.agent.config.next_secret.is_some() {
+        writeln!(out, "This node has the next secret, and accepts it beside the present one.")?;
+    }
     if snapshot.agent.config.is_on_probation {
         writeln!(out, "It is taken back if a service that ran before it fails to run.")?;
     }

@@ -2,6 +2,7 @@
 //! Each command is interrupted and repeated. File systems need a kernel: the scenario `life` has those.
 
 use std::assert_matches;
+use std::collections::BTreeSet;
 use std::fs;
 use std::process::Command;
 
@@ -156,20 +157,25 @@ fn a_disk_with_data_is_added_only_after_a_test() {
 #[test]
 fn a_new_secret_replaces_the_old_one() {
     let Some(Running { machines, .. }) = &running("a_new_secret_replaces") else { return };
-    let secret = || machines.run("n2", "grep ^key /etc/quorate/cluster.toml | cut -d'\"' -f2");
-    let first = secret();
-    machines.interrupt("cluster new-secret", "Apply version");
-    // n1 may die now, and the agents may have the secret already.
-    let second = secret();
-    assert_ne!(first, second);
-    // Only n1 has come so far.
-    machines.run("n1", "cd /etc/quorate; quorate config compile cluster.toml -o config");
-    // The second secret may be the one that has leaked.
+    let secrets = |files: &str| -> BTreeSet<String> {
+        let lines = machines.run("n2", &format!("grep -hE '^(signing_|previous_)?key' /etc/quorate/{files}"));
+        lines.lines().filter_map(|line| Some(line.split('"').nth(1)?.into())).collect()
+    };
+    let first = secrets("cluster.toml");
+    machines.interrupt("cluster new-secret", "Build the initramfs");
+    // The agents have switched, and n2 may still boot with the old secrets and the record of the new ones.
+    let so_far = secrets("texts/*");
+    assert!(so_far.len() >= 2 && !so_far.is_subset(&first));
+    // The second secrets may be those that have leaked.
     let output = machines.run("n2", "quorate cluster new-secret --yes");
-    for old in [first, second] {
-        assert!(!output.contains(secret().trim()) && !output.contains(old.trim()), "a secret is shown");
-        assert!(["n1", "n2"].iter().all(|host| !machines.file(host).unwrap().contains(old.trim())));
-    }
+    let at = |text| output.rfind(text).unwrap_or_else(|| panic!("no step `{text}` in {output}"));
+    assert!(at("Give each node the new secrets") < at("Apply version"), "{output}");
+    let last = secrets("texts/*");
+    assert!(
+        last.len() == 2 && last.is_disjoint(&first) && last.is_disjoint(&so_far) && last == secrets("cluster.toml")
+    );
+    assert!(first.iter().chain(&so_far).chain(&last).all(|secret| !output.contains(secret)), "a secret is shown");
+    machines.run("n1", "! grep -q QRTN /etc/quorate/config");
     machines.await_health(&["n1", "n2"]);
 }
 

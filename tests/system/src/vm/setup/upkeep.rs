@@ -19,7 +19,7 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
         super::shorten_initramfs_updates(admin)?;
         story.step("the hook of monitoring.md sends an e-mail from each node", |story| e_mail(story, admin))?;
         admin.follow(story, "settings.md", "Change the cluster's secret")?;
-        story.step("settings.md: If an attacker may have the old secret", |story| leaked_secret(story, admin))?;
+        story.step("configuration.md: new keys for a stopped cluster", |story| new_keys_while_stopped(story, admin))?;
         admin.follow(story, STOP, "Stop the cluster")?;
         admin.follow(story, STOP, "Start the cluster")?;
         admin.share_storage(story, &THREE)?;
@@ -47,7 +47,7 @@ fn e_mail(story: &Story, admin: &mut Admin<'_>) -> Result<()> {
     Ok(())
 }
 
-fn leaked_secret(story: &Story, admin: &mut Admin<'_>) -> Result<()> {
+fn new_keys_while_stopped(story: &Story, admin: &mut Admin<'_>) -> Result<()> {
     admin.type_line(story, 1, "quorate cluster stop --yes", &[])?;
     for key in ["key", "signing_key"] {
         let random = "$(head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n')";
