@@ -5,9 +5,13 @@
 
 use core::fmt;
 
+use super::console::ITERATIONS;
 use super::device::{self, lun_of, same_lun};
+use super::hook::{KindNames, Kinds};
 use super::refusal::{CheckError, Report, bad_name, refuse};
-use super::{Address, Cluster, Node, TIMING, Timing, console, heuristic, hook, is_unicast, mount, service, show, wwid};
+use super::{
+    Address, Cluster, Console, Node, TIMING, Timing, heuristic, is_unicast, mount, program, service, show, wwid,
+};
 use crate::base::limits::{DATA_DISKS_MAX, INTERFACE_BYTES_MAX, NODES_MAX};
 use crate::base::mac;
 
@@ -58,8 +62,41 @@ pub(super) fn all(cluster: &Cluster, report: &mut dyn Report) {
     }
     mount::check(cluster, report);
     service::check(cluster, report);
-    hook::check(cluster, report);
-    console::check(&cluster.console, report);
+    hooks(cluster, report);
+    console(&cluster.console, report);
+}
+
+fn hooks(cluster: &Cluster, report: &mut dyn Report) {
+    for (at, hook) in (1..).zip(&cluster.hooks) {
+        if hook.on == Kinds::NONE {
+            report.note(refuse!("hook[{at}].on"; "the list is empty, so the program would never run"; "remove the \
+                line for all events, or write some of {KindNames}"));
+        }
+        // Unknown event bits can only come from a blob.
+        if hook.on.has_unknown() {
+            report.note(refuse!("hook[{at}].on"; "the compiled configuration has events that this version does not \
+                know"; "compile it with the version that the nodes run"));
+        }
+        report.note(program::check(&format_args!("hook[{at}].program"), &hook.command));
+    }
+}
+
+/// The kernel's overflow id, reported for users and groups that are unmapped in this namespace.
+const NOBODY: u32 = 65_534;
+
+/// Checks password and group.
+fn console(console: &Console, report: &mut dyn Report) {
+    if let Some(group @ (NOBODY | u32::MAX)) = console.read_group {
+        report.note(refuse!("console.read_group"; "{group} is the kernel's number for unknown groups"; "write the \
+            number of an existing group (`getent group NAME`)"));
+    }
+    let Some(login) = &console.login else { return };
+    let (given, least, most) = (login.password.iterations, ITERATIONS.start(), ITERATIONS.end());
+    if !ITERATIONS.contains(&given) {
+        report
+            .note(refuse!("console.password"; "the hash has {given} iterations, not {least} to {most}"; "regenerate \
+            it with `quorate config password`"));
+    }
 }
 
 /// Checks every number against its key's declared range.

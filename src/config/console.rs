@@ -6,9 +6,6 @@ use core::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
-use super::Console;
-use super::refusal::{Report, refuse};
-
 /// Bytes of a salt.
 pub const SALT_BYTES: usize = 16;
 /// Bytes of a hash.
@@ -18,15 +15,8 @@ pub const HASH_BYTES: usize = 32;
 pub const ITERATIONS: RangeInclusive<u32> = 10_000..=2_000_000;
 /// Seconds in a day.
 pub const IDLE_S_MAX: u32 = 86_400;
-/// The kernel's overflow id, reported for users and groups that are unmapped in this namespace.
-const NOBODY: u32 = 65_534;
 /// The scheme identifier in an encoded password hash.
 const SCHEME: &str = "pbkdf2-sha256";
-
-impl Console {
-    /// The default: serial consoles without a password, and a socket for root and the agent's own user only.
-    pub const OPEN: Console = Console { login: None, read_group: None };
-}
 
 /// Login at a serial console.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,21 +73,6 @@ fn bytes<const N: usize>(hex: &str) -> Option<[u8; N]> {
         }
     }
     Some(bytes)
-}
-
-/// Checks password and group.
-pub(super) fn check(console: &Console, report: &mut dyn Report) {
-    if let Some(group @ (NOBODY | u32::MAX)) = console.read_group {
-        report.note(refuse!("console.read_group"; "{group} is the kernel's number for unknown groups"; "write the \
-            number of an existing group (`getent group NAME`)"));
-    }
-    let Some(login) = &console.login else { return };
-    let (given, least, most) = (login.password.iterations, ITERATIONS.start(), ITERATIONS.end());
-    if !ITERATIONS.contains(&given) {
-        report
-            .note(refuse!("console.password"; "the hash has {given} iterations, not {least} to {most}"; "regenerate \
-            it with `quorate config password`"));
-    }
 }
 
 #[cfg(test)]

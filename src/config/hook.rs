@@ -4,9 +4,6 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::refusal::{Report, refuse};
-use super::{Cluster, program};
-
 /// An event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
@@ -125,6 +122,11 @@ impl Kinds {
     pub fn iter(self) -> impl Iterator<Item = Kind> {
         Kind::ALL.into_iter().filter(move |kind| self.has(*kind))
     }
+
+    /// Has it a bit that is no event of this version?
+    pub(super) const fn has_unknown(self) -> bool {
+        self.0 > Kinds::ALL.0
+    }
 }
 
 /// Shows the names of all events.
@@ -137,22 +139,6 @@ impl fmt::Display for KindNames {
             f.write_str(kind.as_str())?;
         }
         Ok(())
-    }
-}
-
-/// Checks all hooks.
-pub(super) fn check(cluster: &Cluster, report: &mut dyn Report) {
-    for (at, hook) in (1..).zip(&cluster.hooks) {
-        if hook.on == Kinds::NONE {
-            report.note(refuse!("hook[{at}].on"; "the list is empty, so the program would never run"; "remove the \
-                line for all events, or write some of {KindNames}"));
-        }
-        // Unknown event bits can only come from a blob.
-        if hook.on.0 > Kinds::ALL.0 {
-            report.note(refuse!("hook[{at}].on"; "the compiled configuration has events that this version does not \
-                know"; "compile it with the version that the nodes run"));
-        }
-        report.note(program::check(&format_args!("hook[{at}].program"), &hook.command));
     }
 }
 

@@ -12,11 +12,12 @@ pub mod console;
 pub mod defaults;
 pub mod device;
 pub mod format;
-pub mod heuristic;
+mod heuristic;
 pub mod hook;
 pub mod keys;
 pub mod mount;
 pub mod next_secrets;
+mod probe;
 pub mod program;
 pub mod refusal;
 pub mod revision;
@@ -30,9 +31,9 @@ pub mod wwid;
 
 pub use console::Login;
 pub use format::Format;
-pub use heuristic::Probe;
-pub use mount::Workload;
 pub use next_secrets::NextSecrets;
+pub use probe::Probe;
+pub use program::Workload;
 pub use refusal::CheckError;
 pub use revision::Revision;
 pub use tables::{
@@ -103,6 +104,11 @@ impl Node {
     pub fn own_card(&self, network: usize) -> Option<&str> {
         self.interfaces.get(network).map(|card| card.as_str()).filter(|card| !card.is_empty())
     }
+}
+
+impl Console {
+    /// The default: serial consoles without a password, and a socket for root and the agent's own user only.
+    pub const OPEN: Console = Console { login: None, read_group: None };
 }
 
 impl DataDisk {

@@ -3,13 +3,9 @@
 
 use core::fmt::Display;
 
-use heapless::String;
-use serde::{Deserialize, Serialize};
-
 use super::device::{self, same_lun};
 use super::refusal::{CheckError, Report, bad_name, refuse};
-use super::{Cluster, defaults, program};
-use crate::base::limits::COMMAND_BYTES_MAX;
+use super::{Cluster, Workload, defaults, program};
 use crate::base::nearest::nearest;
 
 /// File systems that several nodes can mount at once: they use the DLM, cannot be written, or have no disk. Any other,
@@ -37,15 +33,6 @@ pub fn is_for_one_node(kind: &str, options: &str) -> bool {
 /// Does this option make a gfs2 or an ocfs2 work without the DLM?
 pub fn is_without_dlm(option: &str) -> bool {
     option == "nocluster" || option.strip_prefix("lockproto=").is_some_and(|protocol| protocol != "lock_dlm")
-}
-
-/// The program that a node runs behind its gate, once everything is mounted.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Workload {
-    /// There is none.
-    Nothing,
-    /// The program's path and its arguments, with a NUL between them.
-    Program(String<COMMAND_BYTES_MAX>),
 }
 
 /// Checks mounts and workload.

@@ -9,6 +9,15 @@ use serde::{Deserialize, Serialize};
 use super::refusal::{CheckError, refuse};
 use crate::base::limits::COMMAND_BYTES_MAX;
 
+/// The program that a node runs behind its gate, once everything is mounted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Workload {
+    /// There is none.
+    Nothing,
+    /// The program's path and its arguments, with a NUL between them.
+    Program(String<COMMAND_BYTES_MAX>),
+}
+
 /// A program's path and its arguments, with a NUL between them as in /proc/PID/cmdline.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommandLine(pub String<COMMAND_BYTES_MAX>);

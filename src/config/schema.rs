@@ -22,9 +22,9 @@ use heapless::Vec;
 
 use super::console::Password;
 use super::defaults;
-use super::heuristic::Probe;
 use super::hook::{Kind, KindNames, Kinds};
 use super::keys::{Key, Takes};
+use super::probe::Probe;
 use super::program::CommandLine;
 use super::refusal::{CheckError, Report, refuse};
 use super::wwid::GivenUp;

@@ -7,9 +7,9 @@ use heapless::{String, Vec};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::heuristic::Probe;
 use super::hook::Kinds;
 use super::keys::{Key, Setting};
+use super::probe::Probe;
 use super::program::CommandLine;
 use super::service::{CheckCommand, Kind, Packed, Required};
 use super::wwid::GivenUp;

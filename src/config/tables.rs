@@ -8,14 +8,19 @@ use super::defaults;
 use super::hook::Kinds;
 use super::keys::{ANY, Key, NEEDED, Setting, Takes, table};
 use super::program::CommandLine;
-use super::service::{CheckCommand, Kind, PREFERRED_MAX, Packed, Resources, Services};
+use super::service::{CheckCommand, Kind, PREFERRED_MAX, Packed};
 use super::wwid::{GivenUp, Wwid};
 use super::{Address, Demand, Format, Login, Probe, Workload};
 use crate::base::limits::{
     DATA_DISKS_MAX, HEURISTICS_MAX, HOOKS_MAX, LABEL_BYTES_MAX, MOUNTS_MAX, NAME_BYTES_MAX, NETWORKS_MAX, NODES_MAX,
-    PATH_BYTES_MAX,
+    PATH_BYTES_MAX, RESOURCES_BYTES_MAX, RESOURCES_MAX, SERVICES_BYTES_MAX, SERVICES_MAX,
 };
 use crate::base::{ClusterId, DiskSet, NodeId, ServiceSet, mac};
+
+/// The services of a configuration, in the order of the file.
+pub type Services = Packed<Service, SERVICES_MAX, SERVICES_BYTES_MAX>;
+/// The resources of a service.
+pub type Resources = Packed<Resource, RESOURCES_MAX, RESOURCES_BYTES_MAX>;
 
 table! {
     /// A checked cluster configuration: read from TOML, carried as a postcard blob, and checked again by the agent.
