@@ -3,7 +3,7 @@
 
 use core::net::IpAddr;
 
-use super::service::Kind;
+use super::service::kind::Kind;
 
 /// UDP port, the one that cman used.
 pub const PORT: u16 = 5405;

@@ -8,7 +8,7 @@ use heapless::{String, Vec};
 
 use super::hook::Kinds;
 use super::refusal::{CheckError, refuse};
-use super::service::CheckCommand;
+use super::service::kind::CheckCommand;
 use super::wwid::GivenUp;
 use super::{Address, Demand, Format};
 use crate::base::{ClusterId, DiskSet, NodeId, ServiceSet};

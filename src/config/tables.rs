@@ -8,7 +8,8 @@ use super::defaults;
 use super::hook::Kinds;
 use super::keys::{ANY, Key, NEEDED, Setting, Takes, table};
 use super::program::CommandLine;
-use super::service::{CheckCommand, Kind, PREFERRED_MAX, Packed};
+use super::service::kind::{CheckCommand, Kind};
+use super::service::packed::Packed;
 use super::wwid::{GivenUp, Wwid};
 use super::{Address, Demand, Format, Login, Probe, Workload};
 use crate::base::limits::{
@@ -16,6 +17,9 @@ use crate::base::limits::{
     PATH_BYTES_MAX, RESOURCES_BYTES_MAX, RESOURCES_MAX, SERVICES_BYTES_MAX, SERVICES_MAX,
 };
 use crate::base::{ClusterId, DiskSet, NodeId, ServiceSet, mac};
+
+/// Maximum length of a service's list of preferred nodes.
+pub const PREFERRED_MAX: usize = 16;
 
 /// The services of a configuration, in the order of the file.
 pub type Services = Packed<Service, SERVICES_MAX, SERVICES_BYTES_MAX>;

@@ -1,169 +1,95 @@
 //! Services that fail over: each runs on one node at a time, and is made of resources that are started in order.
 
 mod check;
+pub(super) mod kind;
 mod overlap;
-mod packed;
-mod tables;
+pub(super) mod packed;
 
 pub(super) use check::check;
+use kind::digest;
+pub use kind::{CheckCommand, Kind, Required, in_network};
 pub use packed::Packed;
-pub use tables::{Resource, Resources, Service, Services};
 
-use core::net::IpAddr;
+pub use super::tables::{PREFERRED_MAX, Resource, Resources, Service, Services};
+use crate::base::ServiceId;
 
-use heapless::String;
-use serde::{Deserialize, Serialize};
+impl Services {
+    /// The service with this id.
+    pub fn get(&self, id: ServiceId) -> Option<Service> {
+        self.iter().find(|service| service.id() == id)
+    }
 
-use crate::base::CRC32C;
-use crate::base::limits::{
-    COMMAND_BYTES_MAX, INTERFACE_BYTES_MAX, NAME_BYTES_MAX, PARAMETERS_BYTES_MAX, PATH_BYTES_MAX,
-};
+    /// Does any service have a resource that passes the test?
+    pub fn has(&self, test: &dyn Fn(&Kind) -> bool) -> bool {
+        self.iter().any(|service| service.kinds().any(|kind| test(&kind)))
+    }
 
-/// Maximum length of a service's list of preferred nodes.
-pub const PREFERRED_MAX: usize = 16;
+    /// Is it among what a node has allowed for these services?
+    pub fn has_approved(&self, kind: &Kind) -> bool {
+        self.iter().any(|service| service.to_approve().any(|known| known == *kind))
+    }
 
-/// The program that asks a daemon whether it works: path and arguments, with a NUL between them.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CheckCommand(pub String<COMMAND_BYTES_MAX>);
+    /// The first address whose link is monitored. Its network counts as that of the clients (rule S7).
+    pub fn first_address(&self) -> Option<Kind> {
+        let is_it = |it: &Resource| matches!(it.kind, Kind::Address { .. }) && it.monitor_link != Some(false);
+        self.iter().find_map(|service| service.resources.iter().find(is_it)).map(|resource| resource.kind)
+    }
 
-impl CheckCommand {
-    /// CRC-32C of the command.
+    /// True if every byte of these decoded services belongs to one of them.
+    pub(in crate::config) fn is_well_formed(&self) -> bool {
+        self.is_exact() && self.iter().all(|service| service.resources.is_exact())
+    }
+}
+
+impl Service {
+    /// Its id.
+    pub fn id(&self) -> ServiceId {
+        ServiceId::of(&self.name)
+    }
+
+    /// Its resources without their timeouts.
+    pub fn kinds(&self) -> impl Iterator<Item = Kind> {
+        self.resources.iter().map(|resource| resource.kind)
+    }
+
+    /// All that a node has to allow before it takes the service: its resources, and each `check` as a program.
+    pub fn to_approve(&self) -> impl Iterator<Item = Kind> {
+        let checks = self.resources.iter().filter_map(|resource| Some(Kind::Program(resource.check?.0)));
+        self.kinds().chain(checks)
+    }
+
+    /// CRC-32C of the definition without its time limits. Their defaults depend on the resource agents of the machine
+    /// that compiles it, which must not keep nodes from voting together.
     pub fn digest(&self) -> u32 {
-        digest(self)
+        let head = digest(&Service { resources: Resources::NONE, ..self.clone() });
+        self.resources.iter().fold(head, |before, resource| resource.digest_after(before))
+    }
+
+    /// CRC-32C of the resources without their timeouts. A service is restarted when this changes.
+    pub fn resources_digest(&self) -> u32 {
+        self.kinds().fold(0, |before: u32, kind| digest(&(before, kind)))
     }
 }
 
-/// CRC-32C of a service or of a part of one.
-fn digest(part: &impl Serialize) -> u32 {
-    // A number may take a byte more in its encoding than in memory.
-    let mut bytes = [0; size_of::<Service>() + 64];
-    CRC32C.checksum(postcard::to_slice(part, &mut bytes).expect("the buffer has room for any service"))
-}
-
-/// The kinds of resources.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Kind {
-    /// An LVM volume group, active on one node.
-    Lvm(String<PATH_BYTES_MAX>),
-    /// A file system that one node mounts.
-    Mount {
-        /// The device.
-        device: String<PATH_BYTES_MAX>,
-        /// The mount point.
-        directory: String<PATH_BYTES_MAX>,
-        /// Its type; empty: it is detected.
-        file_system: String<NAME_BYTES_MAX>,
-        /// Options as for mount(8).
-        options: String<PATH_BYTES_MAX>,
-        /// Files that are deleted after mounting, relative to the mount point, separated by NULs.
-        remove: String<PATH_BYTES_MAX>,
-    },
-    /// An address that moves with the service.
-    Address {
-        /// The address.
-        address: IpAddr,
-        /// Its prefix length.
-        prefix: u8,
-        /// The network interface; `None` selects the one with an address in the same subnet.
-        interface: Option<String<INTERFACE_BYTES_MAX>>,
-    },
-    /// A systemd unit.
-    Unit(String<PATH_BYTES_MAX>),
-    /// An OCF resource agent.
-    Agent {
-        /// Provider and type, as in `heartbeat:apache`.
-        agent: String<PATH_BYTES_MAX>,
-        /// The name of its instance; empty: that of the service, and its position there.
-        name: String<NAME_BYTES_MAX>,
-        /// `name=value` pairs, separated by NULs.
-        parameters: String<PARAMETERS_BYTES_MAX>,
-    },
-    /// A program that takes `start`, `stop` and `status` as its last argument, as an init script does: path and
-    /// arguments, with a NUL between them.
-    Program(String<COMMAND_BYTES_MAX>),
-    /// A TCP port that accepts connections while the service runs, for a load balancer's probe.
-    Port(u16),
-    /// Something that every node has, and that is only checked.
-    Requires(Required),
-}
-
-/// A mount or a unit that a service requires of its node (rule S10).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Required {
-    /// A mounted file system.
-    Mount {
-        /// The mount point, as the mount table names it.
-        directory: String<PATH_BYTES_MAX>,
-        /// Its type; empty: any.
-        file_system: String<NAME_BYTES_MAX>,
-    },
-    /// An active systemd unit.
-    Unit(String<PATH_BYTES_MAX>),
-}
-
-/// Do the two addresses agree in their first `prefix` bits?
-pub fn in_network(ip: IpAddr, network: IpAddr, prefix: u8) -> bool {
-    let common_bits = match (ip, network) {
-        (IpAddr::V4(ip), IpAddr::V4(network)) => (ip.to_bits() ^ network.to_bits()).leading_zeros(),
-        (IpAddr::V6(ip), IpAddr::V6(network)) => (ip.to_bits() ^ network.to_bits()).leading_zeros(),
-        _ => return false,
-    };
-    common_bits >= prefix.into()
-}
-
-impl Kind {
-    /// CRC-32C of the resource. An address is the same one with any prefix and on any interface.
-    pub fn digest(&self) -> u32 {
-        if let Kind::Address { address, .. } = self { digest(address) } else { digest(self) }
-    }
-
-    /// CRC-32C of the resource with all its settings. It is restarted when this changes.
-    pub fn settings_digest(&self) -> u32 {
-        digest(self)
-    }
-
-    /// The name under which a node must allow the resource, if it can run code. A mount can, by covering a system
-    /// directory.
-    pub fn approval(&self) -> Option<&str> {
-        match self {
-            Kind::Lvm(_) | Kind::Address { .. } | Kind::Port(_) | Kind::Requires(_) => None,
-            Kind::Mount { directory: name, .. } | Kind::Unit(name) | Kind::Agent { agent: name, .. } => Some(name),
-            Kind::Program(argv) => argv.split('\0').next(),
-        }
-    }
-
-    /// A parameter of the resource, if it is the agent Filesystem.
-    pub fn file_system_parameter(&self, name: &str) -> Option<&str> {
-        let Kind::Agent { agent, parameters, .. } = self else { return None };
-        let value = parameters.split('\0').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
-        value.filter(|_| agent.ends_with(":Filesystem"))
-    }
-
-    /// The directory on which it mounts or requires a file system; for a mount unit, the name of the unit.
-    pub fn mount_point(&self) -> Option<&str> {
-        match self {
-            Kind::Mount { directory, .. } | Kind::Requires(Required::Mount { directory, .. }) => Some(directory),
-            Kind::Unit(name) | Kind::Requires(Required::Unit(name)) if name.ends_with(".mount") => Some(name),
-            _ => self.file_system_parameter("directory"),
-        }
-    }
-
-    /// `kind` in the configuration.
-    pub const fn as_str(&self) -> &'static str {
-        match self {
-            Kind::Lvm(_) => "lvm",
-            Kind::Mount { .. } => "mount",
-            Kind::Address { .. } => "address",
-            Kind::Unit(_) => "unit",
-            Kind::Agent { .. } => "agent",
-            Kind::Program(_) => "program",
-            Kind::Port(_) => "port",
-            Kind::Requires(_) => "requires",
-        }
-    }
-
-    /// True for resources through which clients find the service. Fencing does not stop them.
-    pub fn is_endpoint(&self) -> bool {
-        matches!(self, Kind::Address { .. } | Kind::Port(_))
+impl Resource {
+    /// Continues [`Service::digest`]. Settings that quorate 0.2 does not have count only where they are used, so that
+    /// both releases compute the same stamp.
+    fn digest_after(&self, before: u32) -> u32 {
+        let Resource {
+            kind,
+            start_ms: _,
+            stop_ms: _,
+            check_ms,
+            check_timeout_ms: _,
+            check,
+            trust_stop,
+            exclusive,
+            monitor_link,
+            optional,
+        } = self;
+        let limit_ms = 0u32;
+        let times_ms = (limit_ms, limit_ms, check_ms, limit_ms);
+        let common = digest(&(before, kind, times_ms, check, trust_stop, exclusive, monitor_link));
+        if *optional { digest(&(common, "optional")) } else { common }
     }
 }
