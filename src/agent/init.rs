@@ -288,7 +288,7 @@ pub fn first_process() -> ! {
     }
 }
 
-/// The file in the image takes precedence, because it is covered by the image's signature and the file beside it is not.
+/// The file in the image takes precedence, because the image's signature does not cover the file beside it.
 fn image_config() -> Option<&'static str> {
     [CONFIG_PATH, CREDENTIAL_PATH].into_iter().find(|path| Path::new(path).exists())
 }

@@ -264,6 +264,8 @@ pub struct ConfigStatus {
     pub staged: Option<Stamp>,
     pub refused: Option<Stamp>,
     pub restart_due: bool,
+    /// The id of the cluster secret that the node was given for the next change.
+    pub next_secret: Option<u32>,
     /// The agent takes the active configuration back if a service fails. An agent of 0.2.0 never does.
     #[serde(default)]
     pub on_probation: bool,

@@ -16,8 +16,8 @@ use crate::api::report::{ConfigStatus, ServiceState, Services, Status};
 use crate::api::{Client, Exit, Failure, Reply, State};
 use crate::base::ConfigStamp;
 use crate::cluster::Settings;
-use crate::config::change::{self, allowed};
-use crate::config::{Cluster, Revision};
+use crate::config::change::{self, allowed_with};
+use crate::config::{Cluster, NextSecrets, Revision};
 use crate::resource::guard::client;
 use crate::ui::query::{SocketQuery, Terms};
 
@@ -101,7 +101,7 @@ impl Offer<'_> {
             );
         }
         if is_dry_run {
-            dry_run(&running, cluster, &approvals)?;
+            dry_run(agent, &running, cluster, &approvals)?;
         }
         let removes_services = running.services.iter().any(|old| cluster.services.get(old.id()).is_none());
         Ok(Review(Effects { touched, ran: enabled_in(ServiceState::Running, &present), removes_services, approvals }))
@@ -203,9 +203,12 @@ fn enabled_in(state: ServiceState, present: &Services) -> Vec<String> {
 }
 
 /// Refuses a change that no running cluster can make, and lists the lines that the nodes must allow.
-fn dry_run(running: &Cluster, next: &Cluster, approvals: &str) -> Result<Exit, Failure> {
+fn dry_run(agent: Client<'_>, running: &Cluster, next: &Cluster, approvals: &str) -> Result<Exit, Failure> {
     if let Some(node) = next.nodes.first() {
-        allowed(running, next, node.id).map_err(|why| (Exit::No, why.to_string()))?;
+        let secrets = NextSecrets::of(next);
+        let is_given = running.key != next.key && agent.report::<ConfigStatus>()?.next_secret == Some(secrets.id());
+        allowed_with(running, next, node.id, is_given.then_some(&secrets))
+            .map_err(|why| (Exit::No, why.to_string()))?;
     }
     if !approvals.is_empty() {
         say(format_args!("Every node needs these lines in /etc/quorate/allowed:{approvals}"));

@@ -57,7 +57,7 @@ impl Binding {
             Some(found) if found == recorded => return true,
             Some(found) => format!(
                 "this is {found}, and the cluster's disk is {recorded}; attach that one under this name, and reboot. \
-                 If the disk was replaced, change `wwid` in its [[data]] section"
+                 If the disk was replaced, change the wwid in its [[data]] section"
             ),
             None => format!("the cluster's disk {recorded} is not found under this name; retrying"),
         };
