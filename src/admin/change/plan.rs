@@ -109,8 +109,7 @@ impl<'a> Change<'a> {
         let next = Settings::from_cluster(self.cluster);
         let added = next.nodes.without(Settings::from_cluster(before).nodes);
         if let Err(why) = change::allowed_or(before, self.cluster, self.cluster.nodes[0].id, stop) {
-            let why = why.to_string();
-            plan.needs_outage = why.contains(stop);
+            plan.needs_outage = true;
             plan.refuse(format!("{SOURCE}: {why}."));
         } else if let Err(why) = change::step(before, self.cluster) {
             plan.refuse(format!("{SOURCE}: {why}."));
