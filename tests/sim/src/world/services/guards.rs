@@ -11,51 +11,13 @@ use quorate::base::{NodeId, NodeSet};
 use quorate::cluster::services::spec::ServiceSpec;
 
 use super::specs::{devices_of, is_mount};
+use super::state::{Access, Devices, Guard, Program};
 use super::{Call, Defect, Resource};
 use crate::queue::Micros;
 use crate::world::machine::Power;
 use crate::world::{World, node_id};
 
 const EACCES: Fault = Fault::Errno(13);
-
-/// The state of a device on one machine.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Guard {
-    /// Not raised yet, or lost.
-    Down,
-    /// Nothing can claim the device or write to it.
-    Up,
-    /// A start has lifted it.
-    Lifted,
-    /// A release for a repair has succeeded, so an operator may be at work.
-    Lent,
-}
-
-/// How a program opens a device.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Access {
-    /// As fsck does. A guard or a mount refuses that.
-    Exclusive,
-    /// As dd does. The open succeeds under a guard, and the writes fail for as long as it is up.
-    Shared,
-}
-
-/// A program that has a device open for writing.
-#[derive(Debug, Clone, Copy)]
-struct Program {
-    device: Resource,
-    access: Access,
-    /// It began while the device was lent, so nothing but `--force` or a fence may stop its writes.
-    repairs: bool,
-    until: Micros,
-}
-
-/// The devices of a machine in one boot.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Devices {
-    guards: BTreeMap<Resource, Guard>,
-    programs: Vec<Program>,
-}
 
 impl Devices {
     fn guard(&self, device: Resource) -> Guard {

@@ -1,19 +1,16 @@
-//! The resources on one machine, and the agent's operations on them.
+//! The agent's operations on the resources of one machine.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use quorate::base::directives::ServiceRequest;
 use quorate::base::guards::Guarding;
 use quorate::base::service::{Fault, Operation, Outcome, STANDSTILL_MS, ServiceReport};
-use quorate::base::{NodeId, NodeSet, ServiceId, ViewId};
+use quorate::base::{NodeId, NodeSet, ServiceId};
 use quorate::cluster::event::{Op, System};
 use quorate::cluster::services::Supervised;
 use quorate::cluster::services::spec::ServiceSpec;
 
-use super::guards::Devices;
-use super::progress::Reasons;
 use super::specs::{is_daemon, is_endpoint, is_mount, is_required, needed_of, resources_of};
+use super::state::{Held, Host, Job};
 use super::{Call, Defect, Resource};
 use crate::fault::DeadStop;
 use crate::queue::{MS, Micros, S};
@@ -24,64 +21,6 @@ const EIO: Fault = Fault::Errno(5);
 
 /// For this long after a boot, a missing mount counts as under way. The agent waits longer than most worlds last.
 const MOUNT_UNDER_WAY: Micros = 30 * S;
-
-/// A resource that may be active. A start that has failed or timed out can take effect at any later time, so this
-/// lasts from the beginning of a start to the end of a successful stop.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Held {
-    pub works: bool,
-    /// False if it was started by hand.
-    pub by_agent: bool,
-    pub since: Micros,
-}
-
-/// An operation in flight.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Job {
-    op: Op,
-    service: ServiceId,
-    resource: Resource,
-    pub operation: Operation,
-    guarding: Guarding,
-    /// A program has kept it from lifting the guards.
-    is_refused: bool,
-    /// When it ends unless it hangs.
-    ready: Micros,
-    deadline: Micros,
-    /// Its beginning and its deadline by the machine's clock.
-    begun_ms: u64,
-    deadline_ms: u64,
-}
-
-/// The operating system of a machine in one boot.
-#[derive(Debug, Clone, Default)]
-pub struct Host {
-    pub(super) held: BTreeMap<Resource, Held>,
-    pub(super) jobs: Vec<Job>,
-    /// The resources whose last operation was a stop that failed.
-    pub(super) stuck: BTreeSet<Resource>,
-    /// Since when, by the machine's clock, the checks of these resources have had no clear answer.
-    unanswered_ms: BTreeMap<Resource, u64>,
-    pub(super) devices: Devices,
-    /// The configuration by which the agent finds a service's resources.
-    pub(super) specs: Vec<ServiceSpec>,
-    /// When the system has finished booting.
-    up_at: Micros,
-    pub(super) shutting_down: bool,
-    /// The machine reboots when its services are stopped, and at this time at the latest.
-    pub(super) reboot_by: Option<Micros>,
-    /// The state of the system that an agent was told last, and the number of that agent's start.
-    reported: Option<(System, u32)>,
-    /// The number of the agent's start that has read the file of failed starts.
-    recalled_by: Option<u32>,
-    pub(super) reasons: Reasons,
-    /// The requests that were typed here since this node last started their service.
-    pub(super) typed: Vec<ServiceRequest>,
-    /// The view under which this node last started each service.
-    pub(super) started_under: BTreeMap<u16, ViewId>,
-    /// The resources that were active, or about to be started, when the definitions last changed.
-    pub(super) inherited: BTreeSet<Resource>,
-}
 
 impl Host {
     /// The agent has left, and the system goes on without it.

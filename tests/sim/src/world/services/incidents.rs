@@ -5,9 +5,8 @@ use quorate::base::service::{Fault, Operation};
 use quorate::base::{NodeId, NodeSet, ServiceId};
 
 use super::Resource;
-use super::guards::Access;
-use super::host::Held;
 use super::specs::{is_mount, is_required, resources_of};
+use super::state::{Access, Defect, Held};
 use crate::queue::{MS, Micros, S};
 use crate::rng::Rng;
 use crate::world::arbitration::Outage;
@@ -16,43 +15,6 @@ use crate::world::{Device, Due, World, node_id};
 
 /// A shutdown waits this long for the services.
 const SHUTDOWN: Micros = 15 * S;
-
-/// A lasting fault of a resource.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Defect {
-    /// Every operation takes seconds.
-    Slow,
-    /// This operation fails.
-    Fails(Operation),
-    /// This operation does not end.
-    Hangs(Operation),
-    /// The script is missing or damaged: every operation fails, and what it has started goes on.
-    Broken,
-    /// The network of an address has no carrier.
-    NoLink,
-    /// The node's root disk fails. The resource does not matter.
-    RootFails,
-    /// A required mount is missing.
-    NotMounted,
-    /// A probe finds it although it is not active, as when a local user has a process of the daemon's name.
-    SaysRunning,
-    /// The system starts it at boot.
-    Enabled,
-    /// Its start makes progress, and does not end. A mount that is started already is marked as having errors.
-    NeedsRepair,
-    /// It ends just after each start.
-    Crashes,
-    /// This probe or check passes with a warning.
-    Warns(Operation),
-    /// Its check has this result.
-    CheckSays(Fault),
-    /// The guard of its device cannot be raised.
-    GuardFails,
-    /// Raising that guard does not end.
-    GuardHangs,
-    /// The keeper has not heard of the device, so only a probe or a stop raises that guard.
-    GuardIsLate,
-}
 
 #[derive(Debug, Clone)]
 pub(super) struct ActiveDefect {

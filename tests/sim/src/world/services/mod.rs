@@ -3,7 +3,8 @@
 //! | file | content |
 //! |---|---|
 //! | `specs` | the services of a seed, and their changes |
-//! | `host` | the resources on one machine, and the agent's operations on them |
+//! | `state` | the resources and devices on one machine, and their defects |
+//! | `host` | the agent's operations on those resources |
 //! | `guards` | the guards of the devices, the programs that write to them, and X4 to X6 and X9 |
 //! | `repairs` | faults of guards, such programs, and operators who repair |
 //! | `incidents` | faults of resources, shutdowns, and operators |
@@ -31,13 +32,13 @@ mod progress;
 mod repairs;
 mod safety;
 mod specs;
+mod state;
 mod truth;
 
-pub use guards::{Access, Guard};
-pub(super) use host::Host;
-pub use incidents::Defect;
 pub(super) use specs::draw_specs;
 pub use specs::{Resource, edit_resource, service_spec};
+pub(super) use state::Host;
+pub use state::{Access, Defect, Guard};
 
 /// Hanging operations and leases are polled at this interval.
 const TICK: Micros = 100 * MS;

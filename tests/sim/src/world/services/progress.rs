@@ -1,7 +1,5 @@
 //! MOVE: no service is stopped without a reason. L2: after all faults have ended, every service that can run does run.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use quorate::base::directives::{Flags, ServiceRequest, Verb};
 use quorate::base::service::{Obstacle, Operation};
 use quorate::base::{DiskSet, NodeId, ServiceId, View, ViewId};
@@ -11,6 +9,7 @@ use quorate::cluster::services::spec::ServiceSpec;
 
 use super::safety::{is_listed, rivals};
 use super::specs::{devices_of, have_same_resources, resources_of, unchanged_of};
+use super::state::Reasons;
 use super::{Call, Guard, Host, Resource};
 use crate::queue::{MS, Micros, S};
 use crate::world::machine::{Input, Power};
@@ -23,27 +22,6 @@ const PAUSE_MAX: Micros = 320 * S;
 
 /// The longest taint of a simulated service, and a pause that extends it.
 const TAINT_MAX: Micros = 200 * S;
-
-/// The reasons that one machine has had to stop services.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Reasons {
-    /// For each service, the last view under which there was one. An order may be delayed for as long as its view
-    /// lasts, so only a start under another view ends a reason.
-    by_service: BTreeMap<u16, Option<ViewId>>,
-    /// S14: likewise, for each service that a configuration has changed, with the first resource that may be stopped.
-    by_change: BTreeMap<u16, (Option<ViewId>, Resource)>,
-    /// The services that this node has kept through a change, and that have not run here since.
-    pub changed: BTreeSet<u16>,
-    /// S15: the optional resources that have failed since their start.
-    pub failed_optional: BTreeSet<Resource>,
-    view: Option<ViewId>,
-    /// The resources that did not start, or lack a link or a requirement, until a check passes. Their service may move.
-    unfit: BTreeSet<Resource>,
-    /// When each data disk has last failed or been silent, or a resource on it has reported an I/O error.
-    pub disk_faults: BTreeMap<usize, Micros>,
-    /// When each data disk last answered; `None` after an error.
-    answered_ms: BTreeMap<usize, Option<u64>>,
-}
 
 impl Reasons {
     fn note(&mut self, service: ServiceId) {

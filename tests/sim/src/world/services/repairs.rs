@@ -4,8 +4,8 @@
 use quorate::base::directives::{Flags, ServiceRequest, Verb};
 use quorate::base::{NodeId, NodeSet, ServiceId};
 
-use super::guards::{Access, Guard};
 use super::specs::devices_of;
+use super::state::{Access, Guard};
 use super::{Defect, Resource};
 use crate::queue::{MS, Micros, S};
 use crate::rng::Rng;
