@@ -109,7 +109,7 @@ impl Offer<'_> {
 
     /// Proposes it, and waits for the outcome. Succeeds only if it is active, or a later change has built on it. Exit
     /// code 5 means that it never was active and never will be.
-    pub fn apply(&self, Review(effects): Review) -> Result<Exit, Failure> {
+    pub fn apply(&self, Review(effects): Review, on_active: &dyn Fn()) -> Result<Exit, Failure> {
         let is_for_old_agent = self.is_for_old_agent()?;
         // The question may have waited for a long time. A newer agent checks this as it takes the change.
         if is_for_old_agent && !self.force {
@@ -123,7 +123,7 @@ impl Offer<'_> {
         })?;
         accepted(reply)?;
         let revision = (!is_for_old_agent).then(|| Revision::of(self.cluster.version, self.blob));
-        self.follow(Settings::from_cluster(self.cluster).stamp(), revision, effects)
+        self.follow(Settings::from_cluster(self.cluster).stamp(), revision, effects, on_active)
     }
 
     /// Ends a run whose contents are active already. An earlier run may have given up waiting for their effect.
@@ -134,12 +134,18 @@ impl Offer<'_> {
             effects.touched = enabled_in(ServiceState::Stuck, &self.agent.report()?);
         }
         let revision = revision.and_then(|revision| revision.parse().ok());
-        self.follow(ConfigStamp { version: active.version, digest: active.digest }, revision, effects)
+        self.follow(ConfigStamp { version: active.version, digest: active.digest }, revision, effects, &|| ())
     }
 
-    fn follow(&self, config: ConfigStamp, revision: Option<Revision>, effects: Effects) -> Result<Exit, Failure> {
+    fn follow(
+        &self,
+        config: ConfigStamp,
+        revision: Option<Revision>,
+        effects: Effects,
+        on_active: &dyn Fn(),
+    ) -> Result<Exit, Failure> {
         let Offer { agent, running_only, timeout_s, .. } = *self;
-        Follower { agent, config, revision, effects, running_only, timeout_s }.outcome()
+        Follower { agent, config, revision, effects, running_only, timeout_s, on_active }.outcome()
     }
 
     fn is_for_old_agent(&self) -> Result<bool, Failure> {

@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 
 use smol::block_on;
 
-use super::running;
 use super::texts::{self, Parcel, TEXTS};
+use super::{dropped, running};
 use crate::admin::machines::hosts::login;
 use crate::admin::machines::remote::Machine;
 use crate::admin::machines::survey::Survey;
+use crate::admin::prepare::goal::Goal;
 use crate::admin::text::file;
 use crate::admin::text::rebase::rebase;
 use crate::admin::text::source::{SOURCE, Source};
@@ -63,12 +64,13 @@ impl Base {
         hint: Option<&str>,
     ) -> Result<Option<Base>, Failure> {
         let is_running = machines.iter().any(|machine| machine.has("member"));
-        let knows = |machine: &Survey| revision_of(machine, name).filter(|_| machine.has("member") || !is_running);
-        let Some(newest) = machines.iter().filter_map(knows).map(|(version, _)| version).max() else { return Ok(None) };
-        let has_text = |machine: &Survey| knows(machine).is_some_and(|(_, it)| machine.has(&format!("text {it}")));
+        let counts = |machine: &&Survey| machine.has("member") || !is_running;
+        let known = machines.iter().filter(counts).filter_map(|machine| revision_of(machine, name));
+        let Some(newest) = known.map(|(version, _)| version).max() else { return Ok(None) };
+        let has_text = |machine| revision_of(machine, name).is_some_and(|(_, it)| machine.has(&format!("text {it}")));
         let mut sources: Vec<_> = machines.iter().zip(links).collect();
-        sources.retain(|(machine, _)| knows(machine).is_some_and(|(version, _)| version == newest));
-        sources.sort_by_key(|(machine, _)| !has_text(machine));
+        sources.retain(|(machine, _)| revision_of(machine, name).is_some_and(|(version, _)| version == newest));
+        sources.sort_by_key(|(machine, _)| (!counts(machine), !has_text(machine)));
         let mut failure = None;
         for (machine, link) in sources {
             match if machine.host.is_empty() { Base::of_this_machine(hint) } else { Base::fetch(link) } {
@@ -101,6 +103,12 @@ impl Base {
             _ = texts::store(self.revision, &text);
             self.text = text;
         }
+    }
+
+    /// The goal of installing it.
+    pub(crate) fn goal(&self, machines: &[Survey]) -> Goal {
+        let (source, dropped) = (Source(self.text.clone()), dropped::known(machines, &self.cluster));
+        Goal { source, cluster: Some(self.cluster.clone()), dropped, ..Goal::default() }
     }
 
     /// The answer to [`Base::fetch`].
@@ -175,6 +183,12 @@ fn own_settings(hint: Option<&str>) -> Result<Box<Cluster>, Failure> {
 
 /// The text whose comments suit settings that have no text here.
 fn nearest_text(cluster: &Cluster) -> String {
+    let draft = fs::read_to_string(SOURCE).unwrap_or_default();
+    // It was compiled by hand, or by a release that kept no texts.
+    if Source(draft.clone()).cluster().is_ok_and(|written| Cluster { version: cluster.version, ..*written } == *cluster)
+    {
+        return draft;
+    }
     let older = texts::stored().into_iter().rfind(|revision| revision.version < cluster.version);
-    older.and_then(texts::read).or(fs::read_to_string(SOURCE).ok()).unwrap_or_default()
+    older.and_then(texts::read).unwrap_or(draft)
 }

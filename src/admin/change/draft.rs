@@ -5,7 +5,7 @@ use super::version::{self, Claim, Standing};
 use super::{dropped, format, texts, wwids};
 use crate::admin::machines::step::Plan;
 use crate::admin::machines::survey::{Survey, digest};
-use crate::admin::prepare::goal::{DraftFate, Goal};
+use crate::admin::prepare::goal::Goal;
 use crate::admin::text::source::Source;
 use crate::cluster::Settings;
 use crate::config::Cluster;
@@ -18,6 +18,8 @@ pub struct Draft {
     pub text: String,
     /// The text of this machine's cluster.toml, if the draft was made from that.
     pub file: Option<String>,
+    /// The file keeps its number: it is compiled, or a pipe with a version.
+    pub is_fixed: bool,
     /// `None` before the first installation.
     pub base: Option<Base>,
 }
@@ -48,7 +50,12 @@ impl Draft {
                 next.clone_from(&base.cluster);
             }
             let nodes = machines.iter().filter(|machine| machine.has("member")).find_map(Survey::nodes);
-            match format::choose(&base.cluster, &mut next, nodes.as_ref(), is_off) {
+            let sentence = if self.is_fixed {
+                format::admit(&base.cluster, &next, nodes.as_ref(), is_off)
+            } else {
+                format::choose(&base.cluster, &mut next, nodes.as_ref(), is_off)
+            };
+            match sentence {
                 Ok(sentence) => sentence.into_iter().for_each(|sentence| plan.warn(sentence)),
                 Err(why) => plan.refuse(format!("{}: {why}", self.name)),
             }
@@ -74,19 +81,36 @@ impl Draft {
             }
             if version::is_in(file) { numbered.clone() } else { goal.source.0.clone() }
         };
-        goal.draft = self.file.as_ref().map(|file| (digest(file), DraftFate::Becomes(becomes(file))));
+        goal.draft = self.file.as_ref().map(|file| (digest(file), becomes(file)));
         goal.source = Source(numbered);
         goal.cluster = Some(next);
         goal
     }
 
-    /// A file is not stale if all changes since its version were taken back.
+    /// Whether the text builds on an earlier version than the base. `written` is its version.
+    pub(crate) fn is_behind(&self, written: u32, machines: &[Survey]) -> bool {
+        let active = self.base.as_ref().map_or(0, |base| base.revision.version);
+        match self.claim(&self.text, written, machines) {
+            Claim::Master => false,
+            Claim::BuildsOn(version) => version < active,
+            Claim::Fixed(version) => version <= active,
+        }
+    }
+
+    /// A file is not stale if all changes since its version were taken back, or its own was.
     fn claim(&self, text: &str, written: u32, machines: &[Survey]) -> Claim {
-        let (claim, Some(base)) = (Claim::of(text, written), &self.base) else { return Claim::of(text, written) };
+        if self.is_fixed {
+            return Claim::Fixed(written);
+        }
+        let (Claim::BuildsOn(_), Some(base)) = (Claim::of(text, written), &self.base) else {
+            return Claim::of(text, written);
+        };
         let active = base.revision.version;
         let mut installed = machines.iter().filter_map(Survey::installed).filter(|it| it.version == written);
         let is_restored = installed.any(|then| Cluster { version: active, ..*then } == *base.cluster);
-        if is_restored && claim != Claim::Master { Claim::BuildsOn(active) } else { claim }
+        let agents = machines.iter().filter_map(Survey::running).filter(|agent| agent.active.version == active);
+        let is_taken_back = agents.filter_map(|agent| agent.taken_back).any(|failed| failed.version == written);
+        Claim::BuildsOn(if is_restored || is_taken_back { active } else { written })
     }
 
     fn standing(&self, machines: &[Survey]) -> Standing {
@@ -101,7 +125,12 @@ impl Draft {
         for installed in machines.iter().filter_map(Survey::installed).filter(|it| it.name == base.cluster.name) {
             highest = highest.max(installed.version);
         }
-        Standing { active: stamp.version, highest, is_contested: has_rival || highest > stamp.version, is_running }
+        let is_contested = has_rival || highest > stamp.version;
+        // An interrupted command may have left its version on the quorum disk, or even the take-back of that.
+        for text in machines.iter().flat_map(Survey::texts).filter(|text| !is_running && text.version > stamp.version) {
+            highest = highest.max(text.version.saturating_add(1));
+        }
+        Standing { active: stamp.version, highest, is_contested, is_running }
     }
 }
 

@@ -31,14 +31,26 @@ pub fn between(before: &Cluster, after: &Cluster) -> Vec<[u8; 32]> {
     secrets(before).filter(|old| secrets(after).all(|new| new != *old)).collect()
 }
 
-/// Adds to the record of this machine.
-pub fn record(ids: &Dropped, secrets: &[[u8; 32]]) -> Result<(), Failure> {
+/// The ids of all that looks like a secret in a text, which need not be valid.
+pub fn ids_in(text: &str) -> Dropped {
+    let secret = |run: &str| {
+        let bytes = (0..32).map(|at| u8::from_str_radix(run.get(2 * at..2 * at + 2)?, 16).ok());
+        <[u8; 32]>::try_from(bytes.collect::<Option<Vec<u8>>>()?).ok()
+    };
+    text.split(|letter: char| !letter.is_ascii_hexdigit()).filter_map(secret).map(|secret| id(&secret)).collect()
+}
+
+/// Adds to the record of this machine, and returns all of it.
+pub fn record(ids: &Dropped, secrets: &[[u8; 32]]) -> Result<Dropped, Failure> {
     let old = fs::read_to_string(RECORD).unwrap_or_default();
     let mut all: Dropped = old.lines().filter_map(|line| line.parse().ok()).collect();
     all.extend(ids);
     all.extend(secrets.iter().map(id));
     let new: String = all.iter().map(|id| format!("{id}\n")).collect();
-    if new == old { Ok(()) } else { file::write(Path::new(RECORD), new.as_bytes()) }
+    if new != old {
+        file::write(Path::new(RECORD), new.as_bytes())?;
+    }
+    Ok(all)
 }
 
 /// All that the machines have recorded, or will record when they install `active`.

@@ -1,8 +1,9 @@
 //! A change through the agent of this machine alone: `quorate config apply` without ssh.
 
+use std::cell::Cell;
 use std::path::{Path, PathBuf};
 
-use super::apply::Offer;
+use super::apply::{Offer, Review};
 use super::base::{self, ANSWER_WITHIN};
 use super::version::{self, Claim, Standing};
 use super::{format, running, texts, wwids};
@@ -87,21 +88,44 @@ impl Apply {
             say("The running cluster switches to this configuration, and no node restarts.");
             voice::get().confirm()?;
         }
-        let Some(text) = &loaded.text else { return offer.apply(review) };
-        let numbered = format::record(&version::set(text, cluster.version), &cluster);
-        let revision = Revision::of(cluster.version, &blob);
+        self.propose(&offer, review, loaded.text.as_deref())
+    }
+
+    fn propose(&self, offer: &Offer<'_>, review: Review, text: Option<&str>) -> Result<Exit, Failure> {
+        let Offer { cluster, blob, .. } = *offer;
+        let revision = Revision::of(cluster.version, blob);
+        let numbered = text.map(|text| format::record(&version::set(text, cluster.version), cluster));
         // A later setup needs its secrets and comments. A full root disk must not prevent an urgent change, though.
-        let is_stored = self.is_node_of_setup() && texts::store(revision, &numbered).is_ok();
-        let result = offer.apply(review);
+        let kept = numbered.as_deref().filter(|_| self.is_node_of_setup());
+        let is_stored = kept.is_some_and(|text| texts::store(revision, text).is_ok());
+        // The wait for the services may be interrupted, and the file would then count as stale.
+        let in_file = Cell::new(text);
+        let result = offer.apply(review, &|| {
+            in_file.set(numbered.as_deref());
+            if let Some((old, new)) = text.zip(numbered.as_deref()) {
+                self.write_back(old, new, cluster.version);
+            }
+            if self.is_node_of_setup() {
+                texts::renumber_draft(revision);
+            }
+        });
         if is_stored && matches!(result, Err((Exit::Config, _))) {
             texts::forget(revision);
         }
-        if let Some(version) = self.settled_version(&result, &blob, cluster.version)
-            && let Err((_, why)) = version::write_back(path, text, &version::set(&numbered, version))
+        if let (Some(old), Some(new)) = (in_file.get(), &numbered)
+            && text.is_some_and(version::is_in)
+            && let Ok(ConfigStatus { active, taken_back: Some(failed), .. }) = self.agent().report()
+            && failed.version == cluster.version
         {
-            remark(format_args!("{why}. Write version = {version} into it."));
+            self.write_back(old, &version::set(new, active.version), active.version);
         }
         result
+    }
+
+    fn write_back(&self, old: &str, new: &str, version: u32) {
+        if let Err((_, why)) = version::write_back(&self.file, old, new) {
+            remark(format_args!("{why}. Write version = {version} into it."));
+        }
     }
 
     /// The configuration that the agent is to take. `None` if it has these settings already.
@@ -116,7 +140,7 @@ impl Apply {
         let mut next = loaded.cluster.clone();
         let claim = match (&loaded.text, self.base) {
             (Some(_), Some(base)) => Claim::BuildsOn(base.version),
-            (Some(text), None) if self.file.is_file() || !version::is_in(text) => Claim::of(text, next.version),
+            (Some(text), None) if !version::is_fixed(&self.file, loaded) => Claim::of(text, next.version),
             _ => Claim::Fixed(next.version),
         };
         if let Ok(running) = running::fetch(agent, Some(&next)) {
@@ -148,16 +172,6 @@ impl Apply {
             say(format_args!("Before you make an image of this file, write version = {}.", status.active.version));
         }
         if self.dry_run { Ok(Exit::Ok) } else { self.offer(&loaded.cluster, &[], status).confirm_active() }
-    }
-
-    /// The version that the file of a change builds on afterwards. With the number of another's change, it would undo
-    /// that change unasked.
-    fn settled_version(&self, result: &Result<Exit, Failure>, blob: &[u8], own: u32) -> Option<u32> {
-        if *result == Ok(Exit::Ok) || base::is_active(self.agent(), blob).ok()? {
-            return Some(own);
-        }
-        let status: ConfigStatus = self.agent().report().ok()?;
-        status.taken_back.filter(|failed| failed.version == own).map(|_| status.active.version)
     }
 
     /// Whether the agent is that of a machine which setup has prepared.

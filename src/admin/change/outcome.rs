@@ -1,14 +1,14 @@
 //! Finds out what has become of a change whose steps have failed, and plans the way back to a tidy state.
 
 use super::base::Base;
-use super::dropped;
 use super::plan::Change;
+use super::version;
 use crate::admin::machines::hosts::Hosts;
 use crate::admin::machines::step::Plan;
 use crate::admin::machines::survey::{Survey, node_of};
-use crate::admin::prepare::goal::{DraftFate, Goal};
-use crate::admin::text::source::Source;
+use crate::admin::prepare::goal::Goal;
 use crate::api::Exit;
+use crate::cluster::Settings;
 use crate::config::Cluster;
 
 /// The state of a change that did not go well.
@@ -51,12 +51,14 @@ pub fn examine(hosts: &Hosts, wanted: &Goal) -> Result<Aftermath, String> {
     let machines = hosts.everything_now("")?;
     let active = Base::of_machines(&machines, &hosts.links, &ours.name, Some(&wanted.source.0));
     let active = active.map_err(|(_, why)| why)?.ok_or("No machine has a configuration.")?;
-    let is_staged = |machine: &Survey| machine.running().is_some_and(|agent| agent.staged.is_some());
+    let stamp = Settings::from_cluster(ours).stamp();
+    let mut staged = machines.iter().filter_map(|machine| machine.running()?.staged);
+    let is_staged = staged.any(|staged| (staged.version, staged.digest) == (stamp.version, stamp.digest));
     let restored = Cluster { version: active.revision.version, services: before.services.clone(), ..(**ours).clone() };
     let outcome = if active.cluster == *ours {
         Outcome::Unwell
     } else if active.revision == *base {
-        if machines.iter().any(is_staged) { Outcome::Pending } else { Outcome::Refused }
+        if is_staged { Outcome::Pending } else { Outcome::Refused }
     } else if active.revision.version > ours.version && *active.cluster == restored {
         Outcome::TakenBack
     } else {
@@ -64,16 +66,13 @@ pub fn examine(hosts: &Hosts, wanted: &Goal) -> Result<Aftermath, String> {
     };
     let draft = match outcome {
         Outcome::Unwell => wanted.draft.clone(),
-        Outcome::TakenBack => wanted.draft.clone().map(|(origin, _)| (origin, DraftFate::IsTakenBack)),
+        // It keeps its edits, so that they can be corrected.
+        Outcome::TakenBack => wanted.draft.clone().map(|(origin, text)| {
+            (origin, if version::is_in(&text) { version::set(&text, active.revision.version) } else { text })
+        }),
         Outcome::Overtaken | Outcome::Pending | Outcome::Refused => None,
     };
-    let goal = Goal {
-        dropped: dropped::known(&machines, &active.cluster),
-        source: Source(active.text),
-        cluster: Some(active.cluster.clone()),
-        draft,
-        ..Goal::default()
-    };
+    let goal = Goal { draft, ..active.goal(&machines) };
     let mut plan = Plan::default();
     let is_node = |machine: &Survey| !machine.config.is_empty() && node_of(&active.cluster, machine).is_some();
     Change::new(&machines, &goal, &active.cluster)?.install(&is_node, &mut plan);

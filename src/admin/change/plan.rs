@@ -8,7 +8,7 @@ use super::texts::TEXTS;
 use crate::admin::machines::remote::quote;
 use crate::admin::machines::step::{Action, Plan};
 use crate::admin::machines::survey::{Survey, digest, node_of};
-use crate::admin::prepare::goal::{DraftFate, Goal};
+use crate::admin::prepare::goal::Goal;
 use crate::admin::prepare::system;
 use crate::admin::prepare::wishes::Wishes;
 use crate::admin::text::file::INSTALLED;
@@ -17,6 +17,11 @@ use crate::cluster::Settings;
 use crate::cluster::votes::{expected, quorum, votes_of};
 use crate::config::{Cluster, NextSecrets, Revision, change};
 
+/// Writes cluster.toml from standard input.
+pub const SAVE: &str =
+    "cd /etc/quorate; (umask 077; cat >cluster.new)\nsync cluster.new; mv -b cluster.new cluster.toml; sync .";
+/// Puts the installed files into the initramfs.
+pub const REFRESH: &str = "/usr/lib/quorate/refresh-initramfs";
 const INSTALL: &str = "quorate child install-config\n";
 /// The compiled configuration under the name that it has in an image.
 const CREDENTIAL: &str = "/etc/quorate/quorate.cred";
@@ -86,20 +91,22 @@ impl<'a> Change<'a> {
             return self.store(&|machine| machine.config.is_empty() && !machine.host.is_empty(), plan);
         };
         self.check_step(&self.with_given_secrets(before, &self.machines[proposer]), plan);
-        let mut apply = format!("apply - --running-only --base {base}");
+        let mut apply = "apply /dev/stdin --running-only".to_owned();
+        apply.extend((!is_old(&self.machines[proposer])).then(|| format!(" --base {base}")));
         apply.extend(options.is_off.iter().map(|node| format!(" --is-off {}", quote(node))));
         apply.extend(options.force.then_some(" --force"));
         apply.extend(options.timeout_s.map(|seconds| format!(" --timeout {seconds}")));
         // A change that one member refuses would stay pending on the others.
-        let check = if options.force { "check - --running --force" } else { "check - --running" };
         plan.on_each(self.machines, "Let each member examine the change", Action::Examine, &|machine| {
-            let is_proposer = machine.host == self.machines[proposer].host;
-            let command =
-                format!("quorate config {}", if is_proposer { format!("{apply} --dry-run") } else { check.into() });
+            let force = if options.force && !is_old(machine) { " --force" } else { "" };
+            let mut command = format!("quorate config check /dev/stdin --running{force}");
+            if machine.host == self.machines[proposer].host {
+                command = format!("quorate config {apply} --dry-run");
+            }
             (machine.has("member") && node_of(self.cluster, machine).is_some()).then_some(command)
         });
         // A machine gets the secret only once the cluster has taken that machine.
-        self.store(&|machine| !machine.config.is_empty(), plan);
+        self.store(&|machine| !machine.config.is_empty() && !is_old(machine), plan);
         let text = format!("Apply version {} to the running cluster", self.cluster.version);
         plan.on(proposer, &text, Action::Propose, format!("quorate config {apply} --yes"));
     }
@@ -148,19 +155,23 @@ impl<'a> Change<'a> {
 
     /// Whether the files in [`TEXTS`] and the draft are as an installation leaves them.
     fn has_tidy_texts(&self, machine: &Survey) -> bool {
-        let revisions = machine.all("text").into_iter().filter_map(|line| line.split(' ').next()?.parse().ok());
         let is_leftover = |other: Revision| other != self.revision && other.version >= self.revision.version;
         let is_pending = machine.running().is_some_and(|agent| agent.staged.is_some());
         let draft = machine.one("source");
-        let is_outdated = self.goal.draft.as_ref().is_some_and(|(origin, fate)| {
-            draft.starts_with(origin) && !matches!(fate, DraftFate::Becomes(text) if digest(text) == *origin)
-        });
-        let has_leftovers = !is_pending && revisions.into_iter().any(is_leftover);
+        let changes_it = |(origin, text): &(String, String)| draft.starts_with(origin) && digest(text) != *origin;
+        let is_outdated = self.goal.draft.as_ref().is_some_and(changes_it);
+        let has_leftovers = machine.has("member") && !is_pending && machine.texts().into_iter().any(is_leftover);
         self.has_text(machine) && !draft.is_empty() && !is_outdated && !has_leftovers
     }
 
     /// Makes it the configuration that the machines boot with.
     pub fn install(&self, is_due: &dyn Fn(&Survey) -> bool, plan: &mut Plan) {
+        plan.on_each(self.machines, "Install the configuration for quorate 0.2", Action::SendSource, &|machine| {
+            let has_it = self.boots_with_it(machine) && !machine.has("old-initramfs");
+            let compile = format!("{SAVE}\nquorate config compile {SOURCE} -o {INSTALLED}\n{REFRESH}");
+            (is_due(machine) && is_old(machine) && !has_it).then_some(compile)
+        });
+        let is_due = |machine: &Survey| is_due(machine) && !is_old(machine);
         for (text, late) in [("Build the initramfs", false), ("Prepare the start by systemd", true)] {
             plan.on_each(self.machines, text, Action::SendParcel, &|machine| {
                 self.boot_files(machine).filter(|_| is_due(machine) && system::starts_late(machine) == late)
@@ -176,7 +187,7 @@ impl<'a> Change<'a> {
     pub fn prepare_images(&self, plan: &mut Plan) {
         let images = self.cluster.nodes.iter().filter(|node| self.goal.source.has_only_a_console(node));
         let names = images.map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ");
-        if names.is_empty() || self.boots_with_it(&self.machines[0]) {
+        if names.is_empty() || (self.boots_with_it(&self.machines[0]) && self.machines[0].has("has-credential")) {
             return;
         }
         plan.on(0, &format!("Write {CREDENTIAL}"), Action::Run, format!("cp -p {INSTALLED} {CREDENTIAL}"));
@@ -201,6 +212,12 @@ impl<'a> Change<'a> {
         }
         // The generator reads /etc/fstab once the machine has a configuration.
         let reload = if settings.is_empty() { "" } else { "systemctl daemon-reload\n" };
-        Some(format!("{settings}{INSTALL}{reload}/usr/lib/quorate/refresh-initramfs"))
+        Some(format!("{settings}{INSTALL}{reload}{REFRESH}"))
     }
+}
+
+/// Whether a machine's command is still that of 0.2, which keeps no texts. A dead node may have to be removed in the
+/// middle of an upgrade.
+fn is_old(machine: &Survey) -> bool {
+    machine.one("quorate").starts_with("0.2.")
 }

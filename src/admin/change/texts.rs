@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 use super::dropped::{self, Dropped};
 use super::version;
 use crate::admin::machines::survey::digest;
-use crate::admin::prepare::goal::{DraftFate, Goal};
+use crate::admin::prepare::goal::Goal;
 use crate::admin::text::file::{self, INSTALLED};
 use crate::admin::text::source::{SOURCE, Source};
-use crate::api::report::ConfigStatus;
+use crate::api::report::{ConfigStatus, Gate};
 use crate::api::{Client, Exit, Failure};
 use crate::config::{Cluster, Revision, blob};
 
@@ -31,8 +31,8 @@ pub struct Parcel {
     pub compiled: Vec<u8>,
     /// The revision that it builds on.
     pub base: Option<String>,
-    /// The digest of the draft that it was made from, and what becomes of that draft.
-    pub draft: Option<(String, DraftFate)>,
+    /// The digest of the draft that it was made from, and the text that this draft is to get.
+    pub draft: Option<(String, String)>,
     pub dropped: Dropped,
 }
 
@@ -83,6 +83,16 @@ pub fn has_edits(draft: &str, texts: &[&str]) -> bool {
     // The configuration was compiled by hand, or by a release that kept no texts.
     let written = Source(draft.into()).cluster();
     !written.is_ok_and(|written| Cluster { version: revision.version, ..*written } == *installed)
+}
+
+/// Gives cluster.toml the number of a revision that has just become active, if it was made from that file. After an
+/// interruption the file would otherwise count as stale.
+pub fn renumber_draft(active: Revision) {
+    let (Ok(draft), Some(text)) = (fs::read_to_string(SOURCE), read(active)) else { return };
+    if is_same_wording(&draft, &text) {
+        // The installation tries again.
+        _ = version::write_back(Path::new(SOURCE), &draft, &text);
+    }
 }
 
 /// Whether two texts differ only in the numbers that the commands write.
@@ -142,29 +152,29 @@ impl Parcel {
     pub fn install(&self) -> Result<(), Failure> {
         let cluster = self.cluster()?;
         let (revision, before) = (Revision::of(cluster.version, &self.compiled), installed());
-        self.refresh_draft(revision.version)?;
+        self.refresh_draft()?;
         store(revision, &self.text)?;
         let old_secrets = before.as_ref().map_or_default(|(_, old)| dropped::between(old, &cluster));
-        dropped::record(&self.dropped, &old_secrets)?;
-        prune(revision, &old_secrets);
+        let mut dropped = dropped::record(&self.dropped, &old_secrets)?;
+        dropped.retain(|id| !dropped::ids_in(&self.text).contains(id));
+        prune(revision, &dropped);
         if before.is_none_or(|(old, _)| old != revision) {
             file::write(Path::new(INSTALLED), &self.compiled)?;
         }
         Ok(())
     }
 
-    fn refresh_draft(&self, version: u32) -> Result<(), Failure> {
+    fn refresh_draft(&self) -> Result<(), Failure> {
         if !Path::new(SOURCE).exists() {
             return file::write(Path::new(SOURCE), self.text.as_bytes());
         }
         // One that is not UTF-8 has edits.
         let Ok(draft) = fs::read_to_string(SOURCE) else { return Ok(()) };
-        let fate = self.draft.as_ref().filter(|(origin, _)| *origin == digest(&draft)).map(|(_, fate)| fate);
+        // The proposal has renumbered it already.
+        let is_origin = |(origin, next): &&(String, String)| *origin == digest(&draft) || is_same_wording(&draft, next);
         let base = self.base.as_ref().and_then(|base| read(base.parse().ok()?)).unwrap_or_default();
-        let refreshed = match fate {
-            Some(DraftFate::Becomes(text)) => text.clone(),
-            Some(DraftFate::IsTakenBack) if version::is_in(&draft) => version::set(&draft, version),
-            Some(DraftFate::IsTakenBack) => return Ok(()),
+        let refreshed = match self.draft.as_ref().filter(is_origin) {
+            Some((_, next)) => next.clone(),
             None if !version::is_in(&draft) && is_same_wording(&draft, &self.text) => return Ok(()),
             // A machine that is new to the cluster may have the file of another one.
             None if Path::new(INSTALLED).exists() && has_edits(&draft, &[&self.text, &base]) => return Ok(()),
@@ -179,13 +189,17 @@ impl Parcel {
 }
 
 /// Keeps the active text and the one before. Neither that one nor the backup of the draft may have a dropped secret.
-fn prune(active: Revision, dropped: &[[u8; 32]]) {
-    let has_dropped = |text: &str| dropped.iter().any(|key| text.to_ascii_lowercase().contains(&file::hex(key)));
-    let pending = Client::new(None).report::<ConfigStatus>().ok().and_then(|status| status.staged);
+fn prune(active: Revision, dropped: &Dropped) {
+    let has_dropped = |text: &str| !dropped::ids_in(text).is_disjoint(dropped);
+    let agent = Client::new(None);
+    let pending = agent.report::<ConfigStatus>().ok().and_then(|status| status.staged);
+    let is_member = agent.report::<Gate>().is_ok_and(|gate| gate.gate_open.is_some());
     let previous = installed().map(|(revision, _)| revision).filter(|revision| *revision != active);
     let previous = previous.or(stored().into_iter().rfind(|revision| revision.version < active.version));
     for revision in stored() {
-        let is_pending = pending.is_some_and(|pending| pending.version == revision.version);
+        // The quorum disk of a stopped cluster may have a later version, whose secret only its text knows.
+        let may_be_active = !is_member && revision.version > active.version;
+        let is_pending = may_be_active || pending.is_some_and(|pending| pending.version == revision.version);
         let is_previous = Some(revision) == previous && !read(revision).is_some_and(|text| has_dropped(&text));
         if revision != active && !is_pending && !is_previous {
             forget(revision);

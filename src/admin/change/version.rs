@@ -92,6 +92,11 @@ pub fn is_missing(loaded: &Loaded) -> bool {
     loaded.text.as_deref().is_some_and(|text| !is_in(text))
 }
 
+/// Whether the file has a number, and no other one can be written into it.
+pub fn is_fixed(path: &Path, loaded: &Loaded) -> bool {
+    !is_missing(loaded) && (loaded.text.is_none() || !path.is_file())
+}
+
 /// Replaces the text `old` of a file by `new`, if the file has a version. The file keeps its owner.
 pub fn write_back(path: &Path, old: &str, new: &str) -> Result<(), Failure> {
     if !is_in(old) || !path.is_file() || old == new {

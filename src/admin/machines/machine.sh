@@ -153,6 +153,7 @@ grep -o '/dev/[A-Za-z0-9_./:@+-]*' /etc/quorate/cluster.toml | while read -r pat
 done
 fact "source $(sha256sum </etc/quorate/cluster.toml)"
 sha256sum /etc/quorate/texts/*.toml | sed 's|^\([^ ]*\) .*/\(.*\)\.toml$|text \2 \1|'
+! cmp -s /etc/quorate/config /etc/quorate/quorate.cred || echo has-credential
 sed 's/^/dropped-secret /' /etc/quorate/dropped-secrets
 fact "config $(od -An -v -tx1 /etc/quorate/config | tr -d ' \n')"
 for file in /etc/fstab /etc/quorate/config /etc/quorate/cluster.toml; do

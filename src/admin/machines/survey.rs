@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 use super::remote::{Machine, quote};
 use crate::api::report::{ConfigStatus, Gate, NodeState, Nodes};
 use crate::base::mac;
-use crate::config::{Cluster, Node, blob, device};
+use crate::config::{Cluster, Node, Revision, blob, device};
 use crate::drv::disk::wwid;
 use crate::drv::mount::fstab::{self, Line};
 use crate::ui::printable::printable;
@@ -109,6 +109,11 @@ impl Survey {
     /// The configuration of the running agent, if one has answered.
     pub(crate) fn running(&self) -> Option<ConfigStatus> {
         serde_json::from_str(self.one("agent")).ok()
+    }
+
+    /// The revisions that it has a text of.
+    pub(crate) fn texts(&self) -> Vec<Revision> {
+        self.all("text").into_iter().filter_map(|line| line.split(' ').next()?.parse().ok()).collect()
     }
 
     /// The nodes as the running agent sees them.

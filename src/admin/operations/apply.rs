@@ -28,6 +28,11 @@ pub struct Given<'a> {
 }
 
 impl Given<'_> {
+    /// Whether no other number can be written into it.
+    pub fn is_fixed(&self) -> bool {
+        self.base.is_none() && version::is_fixed(self.path, &self.loaded)
+    }
+
     /// The text that is to follow `base`.
     pub fn text(&self, base: Option<&Base>) -> Result<String, Failure> {
         let active = base.map(|base| base.revision);
@@ -66,8 +71,10 @@ fn run(mut wishes: Wishes, options: &Apply) -> Result<Ending, Failure> {
     let given = Given { path, loaded: load_for_use(path)?, base: options.base };
     let mut goal = Goal::default();
     let ending = wishes.set_up(Some(&given), &mut goal)?;
+    let has_succeeded = ending.0 == Exit::Ok && !options.dry_run;
+    let installed = goal.cluster.as_ref().filter(|_| has_succeeded).map(|cluster| cluster.version);
     // The installation has seen to cluster.toml.
-    if let (Some(text), Some(version)) = (&given.loaded.text, goal.settled_version)
+    if let (Some(text), Some(version)) = (&given.loaded.text, goal.settled_version.or(installed))
         && !is_draft(path)
         && let Err((_, why)) = version::write_back(path, text, &version::set(&goal.source.0, version))
     {

@@ -25,6 +25,7 @@ const FACTS_TO_DESTROY: &str = concat!(include_str!("../prepare/volumes.sh"), in
 /// `quorate cluster stop`.
 pub fn stop_all(options: Options<'_>) -> Result<String, Stop> {
     let mut session = Session::open(options, &[], ("", quiesce::FACTS))?;
+    session.finish_installation()?;
     pause(&session.hosts.surveys, &session.cluster, &mut session.plan);
     session.carry_out()?;
     Ok("The cluster is stopped. `quorate cluster start` starts it again. A reboot or `quorate setup` also \

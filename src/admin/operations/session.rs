@@ -6,6 +6,7 @@ use std::path::Path;
 use super::plan::Origin;
 use crate::admin::change::base::{self, Base};
 use crate::admin::change::draft::Draft;
+use crate::admin::change::plan::Change;
 use crate::admin::change::texts;
 use crate::admin::machines::hosts::{Hosts, Visit};
 use crate::admin::machines::step::Plan;
@@ -110,6 +111,8 @@ pub(crate) struct Session {
     pub consoles: Vec<String>,
     pub plan: Plan,
     goal: Goal,
+    /// The plan is that of a change of the configuration.
+    is_change: bool,
     /// A failure only keeps the configuration from being changed.
     base: Result<Option<Base>, Failure>,
 }
@@ -131,7 +134,8 @@ impl Session {
         let hosts = Hosts::survey(further, Visit { locks: !consent.dry_run, before, more }, &mut plan)?;
         let (cluster, source) = own_knowledge(&hosts.surveys[0])?;
         let (off, consoles, goal) = (Vec::new(), Vec::new(), Goal::default());
-        let mut session = Session { consent, hosts, cluster, source, off, consoles, plan, goal, base: Ok(None) };
+        let mut session =
+            Session { consent, hosts, cluster, source, off, consoles, plan, goal, is_change: false, base: Ok(None) };
         let mut absent = session.add_nodes(further);
         session.find_base();
         // The cluster may have got nodes while this machine was off.
@@ -187,6 +191,7 @@ impl Session {
 
     /// Lets setup plan the way to `source`. `setup` has the further options.
     pub fn converge(&mut self, setup: Wishes) {
+        self.is_change = true;
         let is_off = [setup.is_off.clone(), self.off.clone()].concat();
         let Consent { dry_run, yes, json } = self.consent;
         // An agent that an operator has stopped stays so.
@@ -201,7 +206,8 @@ impl Session {
             fs::read_to_string(SOURCE).is_ok_and(|own| texts.is_some_and(|it| texts::has_edits(&own, &[it])));
         // Before the first installation the text is that of the file.
         let file = base.is_none().then(|| fs::read_to_string(SOURCE).unwrap_or_default());
-        let draft = Draft { name: "The configuration".into(), text: self.source.0.clone(), file, base };
+        let draft =
+            Draft { name: "The configuration".into(), text: self.source.0.clone(), file, is_fixed: false, base };
         self.goal = setup.plan(&self.hosts, &Origin::File(draft), &mut self.plan);
         if !self.plan.is_refused() {
             setup.show_configuration(&self.consent.report(), &self.goal);
@@ -214,6 +220,15 @@ impl Session {
         }
     }
 
+    /// Plans the end of an interrupted change. Only a running cluster can tell which configuration is active.
+    pub fn finish_installation(&mut self) -> Result<(), Stop> {
+        let (Ok(Some(base)), machines) = (&self.base, &self.hosts.surveys) else { return Ok(()) };
+        self.goal = base.goal(machines);
+        let is_behind = |machine: &Survey| machine.installed().is_some_and(|it| it.version < base.revision.version);
+        Change::new(machines, &self.goal, &base.cluster)?.install(&is_behind, &mut self.plan);
+        Ok(())
+    }
+
     /// Shows the problems that were not shown yet, and fails if one is fatal.
     pub fn review(&mut self) -> Result<(), Stop> {
         self.consent.review(&mut self.plan, &self.hosts, &self.goal).map_err(Stop::Ending)?;
@@ -224,7 +239,7 @@ impl Session {
     /// Shows the plan. Returns false if it is empty.
     pub fn show(&mut self) -> Result<bool, Stop> {
         // This plan has to know the mounts of each node, unlike a change of the configuration.
-        if self.goal.cluster.is_none() && !self.plan.is_refused() {
+        if !self.is_change && !self.plan.is_refused() {
             self.consoles.iter().for_each(|name| self.plan.refuse(refusal_of_console(name)));
         }
         self.review()?;

@@ -173,7 +173,11 @@ impl Wishes {
         let base = Base::of_machines(&hosts.surveys, &hosts.links, &cluster.name, text.as_deref())?;
         source.0 = match (given, &base) {
             (Some(given), _) => given.text(base.as_ref())?,
-            (None, Some(base)) if is_outdated_copy(&source.0, base) => base.text.clone(),
+            (None, Some(base)) if is_outdated_copy(&source.0, cluster.version, base) => {
+                let (own, active) = (cluster.version, base.revision.version);
+                plan.warn(format!("{SOURCE} is an unedited copy of version {own}. It gets version {active}."));
+                base.text.clone()
+            }
             (None, _) => source.0,
         };
         let cluster = source.cluster().map_err(|why| (Exit::Config, why))?;
@@ -186,14 +190,14 @@ impl Wishes {
                 plan.refuse(why);
             }
         }
+        let file = text.clone().filter(|_| is_draft(path));
+        let draft = Draft { name, text: source.0.clone(), file, is_fixed: given.is_some_and(Given::is_fixed), base };
         // A stale file is refused later. It lacks the nodes that were added since, and removes none.
-        let is_current = |base: &&Base| !version::is_in(&source.0) || cluster.version >= base.revision.version;
-        if let Some(base) = base.as_ref().filter(is_current) {
+        if let Some(base) = draft.base.as_ref().filter(|_| !draft.is_behind(cluster.version, &hosts.surveys)) {
             let idle = removal::check(&self.is_off.join(","), &base.cluster, &cluster, &source, plan);
             self.is_off.extend(idle);
         }
-        let file = text.clone().filter(|_| is_draft(path));
-        Ok((Draft { name, text: source.0, file, base }, hosts))
+        Ok((draft, hosts))
     }
 
     /// Shows the changes to the active configuration, or in a dry run the whole of a new one.
@@ -241,8 +245,9 @@ impl Wishes {
 }
 
 /// Whether cluster.toml only repeats this machine's installed configuration, as on a node that was off during a change.
-fn is_outdated_copy(draft: &str, base: &Base) -> bool {
-    let is_behind = texts::installed().is_some_and(|(installed, _)| installed.version < base.revision.version);
+fn is_outdated_copy(draft: &str, written: u32, base: &Base) -> bool {
+    let installed = texts::installed().map(|(installed, _)| installed.version);
+    let is_behind = installed.is_some_and(|installed| written <= installed && installed < base.revision.version);
     is_behind && version::is_in(draft) && !texts::has_edits(draft, &[])
 }
 

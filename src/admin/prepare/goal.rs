@@ -4,21 +4,10 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
 
-use serde::{Deserialize, Serialize};
-
 use super::choices::Choices;
 use crate::admin::text::file;
 use crate::admin::text::source::{SOURCE, Source};
 use crate::config::{Cluster, Revision};
-
-/// The effect of an installation on the cluster.toml that a change was made from.
-#[derive(Clone, Serialize, Deserialize)]
-pub enum DraftFate {
-    /// It gets this text.
-    Becomes(String),
-    /// It keeps its edits, so that they can be corrected, and builds on the installed version.
-    IsTakenBack,
-}
 
 /// The cluster that the machines are to become.
 #[derive(Default)]
@@ -27,8 +16,8 @@ pub struct Goal {
     pub source: Source,
     /// The configuration that it builds on.
     pub(crate) base: Option<(Revision, Box<Cluster>)>,
-    /// The digest of the cluster.toml that it was made from.
-    pub(crate) draft: Option<(String, DraftFate)>,
+    /// The digest of the cluster.toml that it was made from, and the text that this file is to get.
+    pub(crate) draft: Option<(String, String)>,
     /// The ids of the secrets that the cluster has replaced.
     pub(crate) dropped: BTreeSet<u32>,
     /// After the proposal: the version that a file with this change builds on, unless the change never was active.

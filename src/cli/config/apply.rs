@@ -35,7 +35,7 @@ pub(super) struct Apply {
     #[argh(switch)]
     dry_run: bool,
     /// apply it even if a running service is known not to start again, a heuristic would cause a loss of quorum, or a
-    /// data disk seems wrong; keep it even if a service cannot be stopped
+    /// data disk seems wrong; never take it back
     #[argh(switch)]
     force: bool,
     /// on a cluster created by `setup`: change the running cluster only, and not what its nodes boot with

@@ -252,3 +252,28 @@ fn of_two_commands_that_begin_together_one_succeeds() {
         active["text"].as_str().unwrap().contains("= 7100") && active["draft"].as_str().unwrap().contains("= 7200")
     );
 }
+
+#[test]
+fn an_urgent_change_can_be_undone_in_its_file_but_not_by_an_older_compiled_one() {
+    let Some(Running { machines, .. }) = &Running::new("an_urgent_change_can_be_undone", "") else { return };
+    let edit = format!("quorate config get | {} | sed '/^version/s/=.*/= 2/'", set_pause(7200));
+    machines.run("n1", &format!("{edit} | quorate config compile - -o /etc/new"));
+    machines.edit_draft("n1", 7100);
+    machines.run("n1", &format!("quorate config apply {DRAFT} --running-only --yes"));
+    machines.expect("config apply /etc/new --yes", 5, &["needs a higher version"]);
+    machines.edit_draft("n1", 7000);
+    machines.expect("setup --start later --yes", 0, &["7100 -> 7000"]);
+    machines.expect_everywhere(7000);
+}
+
+#[test]
+fn a_stopped_cluster_has_installed_the_change_of_an_interrupted_command() {
+    let Some(Running { machines, .. }) = &super::manage::running("a_stopped_cluster_has_installed") else { return };
+    machines.edit_draft("n1", 7100);
+    let login = "case $1 in *install-config*) exit 1; esac";
+    fs::write(machines.0.0.join("n2/login"), login).unwrap();
+    machines.expect("setup --start later --yes", 1, &["Build the initramfs"]);
+    fs::remove_file(machines.0.0.join("n2/login")).unwrap();
+    machines.run("n2", "quorate cluster stop --yes && quorate config show | grep 'max_pause_ms = 7100'");
+    assert_eq!(machines.file("n1"), machines.file("n2"));
+}

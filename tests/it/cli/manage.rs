@@ -22,7 +22,7 @@ case "$*" in
 *is-active*) runs ;;
 esac"#;
 
-fn running(test: &str) -> Option<Running> {
+pub(super) fn running(test: &str) -> Option<Running> {
     let running = Running::new(test, "")?;
     running.machines.stand_in("systemctl", SYSTEMCTL);
     Some(running)

@@ -123,8 +123,13 @@ impl World {
         let command = SetupCommand::from_args(&["setup"], &arguments.split_whitespace().collect::<Vec<_>>());
         let options = Wishes::from(command.unwrap());
         let name = "/etc/quorate/cluster.toml".into();
-        let draft =
-            self.file.clone().map(|text| Draft { name, text, file: self.file.clone(), base: self.base.clone() });
+        let draft = self.file.clone().map(|text| Draft {
+            name,
+            text,
+            file: self.file.clone(),
+            is_fixed: false,
+            base: self.base.clone(),
+        });
         let origin = draft.map_or(Origin::Keys(["a1", "b2"].map(|byte| byte.repeat(32))), Origin::File);
         let mut plan = Plan::default();
         (decide(&options, &self.surveys(), &origin, &|_, proposal| proposal.into(), &mut plan), plan)

@@ -39,6 +39,8 @@ pub struct Follower<'a> {
     /// A quorum disk that cannot store it is only a warning.
     pub running_only: bool,
     pub timeout_s: Option<u64>,
+    /// Is called once, as soon as the change is known to be or to have been active.
+    pub on_active: &'a dyn Fn(),
 }
 
 /// The end of the wait for the members' agreement.
@@ -59,8 +61,12 @@ impl Follower<'_> {
         match (agreement, self.revision) {
             (Agreement::Pending, _) => return Ok(Exit::Timeout),
             (Agreement::Passed, None) => return Err(self.overtaken()),
-            (_, Some(revision)) => self.await_probation(revision)?,
-            (_, None) => {}
+            // Only the agent knows whether a later change has built on it.
+            (Agreement::Passed, Some(revision)) => self.await_probation(revision).inspect(|()| (self.on_active)())?,
+            (_, revision) => {
+                (self.on_active)();
+                revision.map_or(Ok(()), |revision| self.await_probation(revision))?;
+            }
         }
         if let Agreement::Flawed(exit) = agreement {
             return Ok(exit);
