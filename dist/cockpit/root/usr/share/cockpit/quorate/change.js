@@ -1,65 +1,101 @@
-// The way of every change: edit a copy of the file, show the differences, save, apply, update the boot configurations.
+// The way of every change: edit the active text, show the differences, and apply the text on top of that revision.
 
+import { readActive } from "./active.js";
 import { EXIT, query } from "./command.js";
 import { Dialog } from "./dialog.js";
 import { h } from "./dom.js";
-import { inspectDraft, parse, save } from "./file.js";
-import { carryOut, dryRun } from "./setup.js";
-import { hint, notice } from "./widgets.js";
+import { SOURCE, save } from "./file.js";
+import { Refusal } from "./mistakes.js";
+import { changes, dryRun, present } from "./plan.js";
+import { hide, reveal } from "./secrets.js";
+import { changedLines, difference } from "./texts.js";
+import { notice, paragraph } from "./widgets.js";
+
+const OVERTAKEN = "Somebody else has changed the configuration meanwhile, so your change was not made. "
+    + "What you have typed is kept: choose Back, and review it again.";
 
 /**
- * Asks with `body`. `edit` then changes a copy of the tables of the `original` file, or returns another file.
- * `options` returns further options for setup.
+ * Asks with `body`. `edit` then gets the configuration that is active by now, which need not be the `opened` one, and
+ * resolves to the new text. `blame` finds the fields that a refusal is about.
  */
-export function change(title, original, body, edit, options = () => []) {
+export function change(title, opened, body, edit, blame = refusal => refusal) {
     const dialog = new Dialog(title);
     dialog.ask(body, "Show differences", async back => {
-        const copy = structuredClone(original);
-        const draft = await edit(copy.tables) ?? copy;
-        const { active } = await query("config", "status");
-        const { cluster = {} } = draft.tables ?? {};
-        // Setup counts the version. It would refuse a stale file, of which the page only warns.
-        const isStale = cluster.version < active.version;
-        if (isStale) cluster.version = active.version;
-        const file = await parse(draft.text, draft.tables);
-
-        const { code, text } = await inspectDraft(["apply", "--dry-run"], file.text);
-        if (code !== EXIT.ok && code !== EXIT.no) throw new Error(text);
-        const { label, about, finish } = code === EXIT.ok ? LIVE : AT_BOOT;
-        dialog.ask([
-            isStale && notice("warn", "This node's file is older than the active configuration",
-                h("p", "Applying this file undoes the changes that were made elsewhere.")),
-            h("pre.output", text), about(),
-        ], label, () => dialog.work(async log => {
-            await save(file.text, original.text);
-            return finish(log, options());
-        }), { back });
+        const active = await readActive();
+        const text = hide(await edit(active));
+        const lines = await difference(active.text, text);
+        if (!lines.length) throw new Error("Nothing differs from the active configuration.");
+        const job = applying(text, active);
+        const found = await dryRun(job);
+        const above = [
+            active.revision !== opened.revision && notice("warn", "The configuration has changed meanwhile",
+                paragraph(`Your change now builds on version ${active.version}.`)),
+            changedLines(lines),
+        ];
+        const problems = found.all("problem").filter(problem => problem.fatal);
+        if (found.ok) {
+            present(dialog, job, found, "Apply", { above, back });
+        } else if (problems.length && problems.every(problem => problem.needs_outage)) {
+            await offerToSave(dialog, text, active, [above, changes(found)], found.failure, back);
+        } else if (await isOvertaken(found, active)) {
+            throw new Error("Somebody else has just changed the configuration. Choose “Show differences” again.");
+        } else {
+            throw blame(found.failure);
+        }
     });
 }
 
-const LIVE = {
-    label: "Apply",
-    about: () => hint("Setup applies the change to the running cluster, and no node restarts. Setup also gives "
-        + "every machine the file, any lines for /etc/quorate/allowed, and a new initramfs."),
-    async finish(log, options) {
-        // An agent that somebody has stopped must not start as a side effect.
-        const words = ["--start", "later", ...options];
-        const { all } = await dryRun(words);
-        // By looking at the differences the user has not agreed to anything else.
-        if (!all("plan").every(step => step.routine)) {
-            return notice("warn", "Saved, but not active",
-                h("p", "Setup has more to do than this change. “Update all machines” shows its plan."));
-        }
-        return carryOut(words, log, "The file is applied, and the machines that setup reached boot with it.");
+/** A refused text has the same exit code. */
+async function isOvertaken({ code }, base) {
+    const status = code === EXIT.config && await query("config", "status").catch(() => null);
+    return status && status.active.version !== base.version;
+}
+
+const applying = (text, base) => ({
+    command: ["config", "apply", "-", "--base", base.revision],
+    input: reveal(text),
+    async explain(result) {
+        // A change that was taken back has raised the version too.
+        const hasBegun = result.all("step").some(step => step.state === "done");
+        if (hasBegun || !await isOvertaken(result, base)) return result.failure;
+        return new Refusal([OVERTAKEN, ...result.failure.reasons]);
     },
-};
+    async leftToDo() {
+        const { restart_due } = await query("config", "status").catch(() => ({}));
+        return restart_due && notice("warn", "Active, except for some settings",
+            paragraph("They take effect when the agents restart. Close this dialog, and choose “Restart the agents”."));
+    },
+});
 
-const OUTAGE = "Run `quorate cluster stop`. "
-    + "Then choose “Continue setup” here, and let it reboot the machines.";
+const OUTAGE = "Run `quorate cluster stop`. Then choose “Continue setup” here, and let it reboot the machines.";
 
-const AT_BOOT = {
-    label: "Save only",
-    about: () => notice("warn", "A running cluster cannot make this change",
-        h("p", "Go back and correct it, or save it for an outage. ", OUTAGE)),
-    finish: () => notice("warn", "Saved, but not active", h("p", OUTAGE)),
-};
+async function offerToSave(dialog, text, base, above, refusal, back) {
+    const lost = base.draft !== null && await difference(base.text, base.draft);
+    dialog.ask([
+        notice("warn", "A running cluster cannot make this change", refusal.reasons.map(paragraph),
+            paragraph(`Go back and correct it, or save it for an outage. ${OUTAGE}`)),
+        above,
+        lost && notice("warn", "Saving replaces these earlier edits of cluster.toml", changedLines(lost)),
+    ], "Save only", () => dialog.work(async () => {
+        await replaceDraft(text, base);
+        return notice("warn", "Saved, but not active", paragraph(OUTAGE));
+    }, back), { back });
+}
+
+/** Saves cluster.toml, unless that file or the active configuration is no longer as the user has `seen` it. */
+async function replaceDraft(text, seen) {
+    const now = await readActive();
+    if (now.revision !== seen.revision) throw new Error("The configuration was changed meanwhile. Nothing was saved.");
+    if (now.draft !== seen.draft) throw new Error(`${SOURCE} was changed meanwhile. Nothing was saved.`);
+    await save(text);
+}
+
+/** Undoes "Save only", or an edit by hand. */
+export function discardDraft(active, lines) {
+    const dialog = new Dialog("Discard the edits?");
+    const about = h("p", `${SOURCE} gets the active configuration. The file with these edits stays as cluster.toml~.`);
+    dialog.ask([about, changedLines(lines)], "Discard", () => dialog.work(async () => {
+        await replaceDraft(active.text, active);
+        return notice("good", "Done");
+    }), { danger: true });
+}

@@ -26,9 +26,16 @@ export function run(argv, { input, timeoutMs, onOutput } = {}) {
             onOutput?.(text);
         });
         process.input(input);
-        process.then(() => end(EXIT.ok, ""), failure =>
-            end(failure.exit_status ?? null, failure.problem ? `${argv[0]}: ${failure.message}` : failure.message));
+        process.then(() => end(EXIT.ok, ""), failure => end(failure.exit_status ?? null, explain(argv, failure)));
     });
+}
+
+/** If standard error is empty or went elsewhere, Cockpit's message is only "quorate exited with code 1". */
+function explain(argv, { problem, message, exit_status, exit_signal }) {
+    if (problem) return `${argv[0]}: ${message}`;
+    if (message && !message.startsWith(`${argv[0]} exited`) && !message.startsWith(`${argv[0]} killed`)) return message;
+    const how = exit_signal ? `was killed by signal ${exit_signal}` : `has failed with exit code ${exit_status}`;
+    return `\`${argv.join(" ")}\` ${how}, and gave no reason. \`journalctl -u quorate\` may have one.`;
 }
 
 export const quorate = (words, options) => run(["quorate", ...words], options);
@@ -43,7 +50,7 @@ export async function must(running) {
 /** The object that `quorate WORDS --json` prints. Exit code 1 is an answer too, for example "no quorum". */
 export async function query(...words) {
     const { code, out, error } = await quorate([...words, "--json"], READ);
-    if (code !== EXIT.ok && code !== EXIT.no) throw Object.assign(new Error(error), { code });
+    if (code !== EXIT.ok && (code !== EXIT.no || !out)) throw Object.assign(new Error(error), { code });
     const answer = JSON.parse(out);
     if (answer.schema !== 1) throw new Error("The agent is newer than this web UI. Upgrade cockpit-quorate.");
     return answer;

@@ -2,13 +2,13 @@
 
 import "./theme.js";
 import { EXIT, query } from "./command.js";
-import { configuration, drift, loadSource } from "./configuration.js";
+import { configuration, drift, loadSource, savedFile } from "./configuration.js";
 import { h, patch } from "./dom.js";
-import { COMPILED, SOURCE, exists } from "./file.js";
+import { COMPILED, SOURCE, exists, readFile } from "./file.js";
 import { alarms, health, overview, unknownVerdicts } from "./overview.js";
 import { poll, refresh } from "./refresh.js";
 import { repair } from "./setup.js";
-import { button, clock, hint, notice } from "./widgets.js";
+import { button, clock, hint, message, notice } from "./widgets.js";
 import { wizard } from "./wizard.js";
 
 /** Each of these answers with a list or an object of its own name. */
@@ -16,8 +16,11 @@ const UNWRAPPED = ["nodes", "qdisk", "heuristics", "lockspaces", "events", "fenc
 const WHOLE = ["gate", "votes", "services", "keys", "reservation"];
 
 const permission = cockpit.permission({ admin: true });
-/** The result of the last poll: `cluster` or `failure`, and `source`. Empty while there is none. */
+/** The result of the last poll: `cluster` and `source`, or `failure` and `file`. Empty while there is none. */
 let latest = {};
+/** Reading the configuration may take long, and must not hold up the state of the cluster. */
+const SOURCE_WAIT_MS = 1500;
+let lastSource, loading;
 
 async function loadCluster() {
     const cluster = { status: await query("status"), readAtMs: Date.now() };
@@ -35,15 +38,25 @@ async function loadCluster() {
     return { ...cluster, nodes, name: id => names.get(id) ?? `node ${id}` };
 }
 
+async function currentSource() {
+    if (permission.allowed === null) return null;
+    loading ??= loadSource(permission.allowed).then(source => {
+        [lastSource, loading] = [source, null];
+    });
+    await Promise.race([loading, new Promise(resolve => setTimeout(resolve, SOURCE_WAIT_MS))]);
+    return lastSource;
+}
+
 async function load() {
     if (cockpit.hidden) return {};
-    const source = permission.allowed ? loadSource() : null;
+    const source = currentSource();
     try {
         return { cluster: await loadCluster(), source: await source };
     } catch (failure) {
-        if (failure.code !== EXIT.noAgent) return { failure };
-        const isNew = permission.allowed && !await exists(SOURCE) && !await exists(COMPILED);
-        return { failure, isNew, source: await source };
+        lastSource = null;
+        if (failure.code !== EXIT.noAgent || !permission.allowed) return { failure };
+        const isNew = !await exists(SOURCE) && !await exists(COMPILED);
+        return { failure, isNew, file: !isNew && await readFile().catch(() => null) };
     }
 }
 
@@ -54,13 +67,13 @@ const welcome = () => h("section.card.welcome",
     button("Create a cluster", wizard, "primary"),
     hint("To join an existing cluster, open the web UI on one of its nodes, and add this machine there."));
 
-function failureNotice({ failure, source }) {
+function failureNotice({ failure, file }) {
     if (failure.code === EXIT.noAgent) {
         return notice("bad", "No agent is running on this machine",
-            h("p", failure.message), hint("The other nodes may still be working."),
-            source?.file && button("Continue setup", repair));
+            message(failure.message), hint("The other nodes may still be working."),
+            file && button("Continue setup", repair));
     }
-    return notice("bad", "The state of the cluster is unknown", h("p", failure.message));
+    return notice("bad", "The state of the cluster is unknown", message(failure.message));
 }
 
 function header(cluster, editing) {
@@ -72,17 +85,21 @@ function header(cluster, editing) {
         h("nav", tab("Overview", "#/", !editing), tab("Configuration", "#/configuration", editing)));
 }
 
-function page({ cluster, failure, source, isNew }) {
+function page({ cluster, failure, source, file, isNew }) {
     if (!cluster && !failure) return h("p.busy", "Asking the agent…");
     if (isNew) return welcome();
     const editing = cockpit.location.path[0] === "configuration";
-    const view = () => cluster ? overview(cluster, permission.allowed) : unknownVerdicts();
+    const view = () => cluster ? overview(cluster, permission.allowed, source?.active) : unknownVerdicts();
+    const settings = () => {
+        if (failure) return file && savedFile(file);
+        return source ? configuration(source) : h("p.busy", "Reading the configuration…");
+    };
     return [
         header(cluster, editing),
         permission.allowed === false && notice("idle", "Limited access",
             h("p", "Turn on administrative access in Cockpit's top bar to manage the cluster.")),
-        failure ? failureNotice({ failure, source }) : [alarms(cluster), source && drift(source)],
-        editing ? source && configuration(source, cluster) : view(),
+        failure ? failureNotice({ failure, file }) : [alarms(cluster), source && drift(source, cluster)],
+        editing ? settings() : view(),
     ];
 }
 

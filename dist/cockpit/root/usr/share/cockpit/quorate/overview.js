@@ -4,7 +4,7 @@ import { h } from "./dom.js";
 import { move, request } from "./requests.js";
 import { fileSystems, lockspaces, quorumDisk, reservations } from "./storage.js";
 import { timeline } from "./timeline.js";
-import { capital, card, count, hint, notice, rowButton, duration, state, table } from "./widgets.js";
+import { capital, card, count, hint, notice, paragraph, rowButton, duration, state, table } from "./widgets.js";
 
 const verdict = (title, tone, words, ...details) => h(`section.card.verdict.${tone}`, { "aria-label": title },
     h("h2", title), h("p.answer", { role: "status" }, state(tone, words)), details);
@@ -50,23 +50,33 @@ function redundancy({ status, nodes }) {
 
 const HEALTH_TONES = { ok: "good", degraded: "warn", critical: "bad" };
 
-// An agent that is older than this page reports no health.
-export const health = ({ status }) => status.health && h("p",
-    state(HEALTH_TONES[status.health.state], `Health: ${status.health.state}`));
+/** Green only if nothing is wrong, not even for too short a time to count. */
+export function health({ status, nodes }) {
+    // An agent that is older than this page reports no health.
+    if (!status.health) return null;
+    const doubts = [
+        ...status.health.reasons.map(reason => reason.text),
+        ...nodes.filter(node => node.silent).map(node => `${node.name} is silent`),
+    ];
+    if (status.health.state === "ok" && doubts.length) {
+        return h("p.health", state("warn", `Health: ok, unless this lasts: ${doubts[0]}`));
+    }
+    return h("p.health", state(HEALTH_TONES[status.health.state], `Health: ${status.health.state}`));
+}
 
 function reasons({ health }) {
     const counted = health?.reasons.filter(reason => !reason.pending || reason.outage) ?? [];
     return counted.length > 0 && notice(HEALTH_TONES[health.state], `The cluster is ${health.state}`,
-        counted.map(reason => [h("p", `${reason.text}. [${reason.kind}]`), hint(reason.next_step)]));
+        counted.map(reason => [paragraph(`${reason.text}. [${reason.kind}]`), hint(reason.next_step)]));
 }
 
 export const alarms = ({ status }) => [
     reasons(status),
-    status.self_fence && notice("bad", "This machine is about to reset", h("p", capital(status.self_fence))),
-    status.leaving && notice("warn", "This node is leaving", h("p", capital(status.leaving))),
+    status.self_fence && notice("bad", "This machine is about to reset", paragraph(capital(status.self_fence))),
+    status.leaving && notice("warn", "This node is leaving", paragraph(capital(status.leaving))),
     status.waiting_for.kind !== "nothing" && notice("warn", "The cluster is waiting",
-        h("p", `For ${status.waiting_for.text}.`)),
-    status.alarms.length > 0 && notice("bad", "Alarm", status.alarms.map(alarm => h("p", alarm))),
+        paragraph(`For ${status.waiting_for.text}.`)),
+    status.alarms.length > 0 && notice("bad", "Alarm", status.alarms.map(paragraph)),
 ];
 
 function nodeState(node, cluster) {
@@ -82,7 +92,8 @@ function nodeState(node, cluster) {
 }
 
 function nodeActions(node, { services }) {
-    const action = verb => rowButton(capital(verb), node.name, () => request(verb, node.name, [verb, `${node.id}`]));
+    const action = verb =>
+        rowButton(capital(verb), node.name, () => request(verb, node.name, [verb, `${node.id}`], node));
     return [
         action(services.drained.includes(node.id) ? "undrain" : "drain"),
         node.local && rowButton("Leave", "the cluster", () => request("leave", "the cluster", ["leave"])),
@@ -117,17 +128,40 @@ function serviceActions(service, { nodes }) {
     return [first, service.enabled && action("stop"), action("freeze")];
 }
 
+/** As long as another node can take over, these would only hide the faults. */
+const NORMAL_OBSTACLES = ["not-member", "drained", "apart"];
+
+/** Why nodes cannot run a service. The agent's text includes the remedy. */
+function obstacles({ name, owner, next, enabled, obstacles }, cluster) {
+    const isStranded = enabled && !next;
+    return obstacles.filter(({ kind }) => isStranded || !NORMAL_OBSTACLES.includes(kind)).map(({ nodes, text }) => {
+        const names = nodes.map(cluster.name);
+        const cannot = names.includes(owner) ? "is in trouble on" : owner ? "cannot fail over to" : "cannot run on";
+        const tone = owner || !enabled ? "warn" : "bad";
+        return h("p.obstacle", state(tone, `${name} ${cannot} ${names.join(", ")}: ${text}.`));
+    });
+}
+
+/** Beside an obstacle that needs the admin, the promise of a start would mislead. */
+const notes = ({ name, notes, obstacles }) => notes
+    .filter(note => !(obstacles.length && note.startsWith("no node can run it now")))
+    .map(note => hint(`${name}: ${note}`));
+
+const leftOver = ({ name, node, stuck }) => h("p.obstacle", state(stuck ? "bad" : "warn",
+    `${name}, with its old configuration, ${stuck ? "cannot be stopped" : "has not stopped yet"} on ${node}.`));
+
 const servicesCard = (cluster, admin) => card("Services", null, table(["Name", "State", "Node", "Actions"],
     cluster.services.services.map(service => [
         service.name, serviceState(service, cluster), service.holders.map(cluster.name).join(", ") || "None",
         admin && serviceActions(service, cluster),
     ]), "No services are configured. A service runs on one node at a time, and fails over."),
-    cluster.services.services.map(service => service.notes.map(note => hint(`${service.name}: ${note}`))));
+    cluster.services.services.map(service => [obstacles(service, cluster), notes(service)]),
+    cluster.services.outdated.map(leftOver));
 
-export const overview = (cluster, admin) => [
+export const overview = (cluster, admin, active) => [
     h("div.thirds", storage(cluster), quorum(cluster), redundancy(cluster)),
     h("div.halves", nodesCard(cluster, admin), servicesCard(cluster, admin)),
-    fileSystems(cluster, admin),
+    fileSystems(cluster, admin, active),
     timeline(cluster),
     h("div.thirds", quorumDisk(cluster), reservations(cluster), lockspaces(cluster)),
 ];

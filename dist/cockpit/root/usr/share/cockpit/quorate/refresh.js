@@ -1,6 +1,6 @@
 // The timer of the page.
 
-const POLL_MS = 1500;
+export const POLL_MS = 1500;
 
 let load, show, timer;
 let begun = 0;

@@ -1,8 +1,8 @@
 // The cards about disks and file systems.
 
 import { h } from "./dom.js";
-import { growFileSystem } from "./setup.js";
-import { capital, card, facts, hint, rowButton, state, table } from "./widgets.js";
+import { growFileSystem, repair } from "./setup.js";
+import { button, capital, card, facts, hint, rowButton, state, table } from "./widgets.js";
 
 const item = (name, status, ...details) => h("div.item", h("div.spread", h("h3", name), status), details);
 
@@ -44,14 +44,20 @@ function mountState(mount) {
     return state({ mounted: "good", failed: "bad" }[mount.state] ?? "warn", capital(mount.state));
 }
 
-export function fileSystems({ status, name }, admin) {
+export function fileSystems({ status, name }, admin, active) {
     const row = mount => [
         mount.directory, [mountState(mount), hint(mount.reason)], `${mount.type} on ${mount.device}`,
         mount.mounted_on?.map(name).join(", ") || "Unknown",
         admin && mount.type === "gfs2" && rowButton("Grow", mount.directory, () => growFileSystem(mount.directory)),
     ];
+    // A shared volume needs a running cluster, so after a start by reboot it is still missing.
+    const planned = !status.mounts.length && /^# setup: gfs2 = (\S+)/m.exec(active?.text ?? "")?.[1];
+    if (planned) {
+        return card("File systems", button("Continue setup", repair),
+            h("p", state("warn", `Setup has not made ${planned} yet.`)));
+    }
     return card("File systems", null, table(["Directory", "State", "Device", "Mounted on", "Actions"],
-        status.mounts.map(row), "None. The command quorate fs create creates a GFS2 file system for all nodes."));
+        status.mounts.map(row), "None. The command `quorate fs create` creates a GFS2 file system for all nodes."));
 }
 
 export function lockspaces({ lockspaces, name }) {

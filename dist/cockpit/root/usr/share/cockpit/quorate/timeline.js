@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { refresh } from "./refresh.js";
-import { button, capital, card, clock, hint, duration, state } from "./widgets.js";
+import { button, capital, card, clock, hint, duration, prose, state } from "./widgets.js";
 
 const PHASES = {
     silence: "Contact lost",
@@ -13,7 +13,7 @@ const PHASES = {
     service: "Services changed",
 };
 const REASONS = {
-    lost: "stopped responding",
+    lost: "stopped responding, was evicted",
     storage: "lost its storage",
     ordered: "was evicted by an operator",
     rebooted: "rebooted",
@@ -37,34 +37,35 @@ function silence(nodes, { silence_limit_ms }) {
     ];
 }
 
-function failover(fence, { events, nodes, name }) {
+/** Uses only the log, so that the story of a failover stays the same when its node returns. */
+function failover(fence, { events, status, name }) {
     const before = events.filter(event => event.phase === "silence" && event.time_ms <= fence.time_ms + SLACK_MS);
     const lost = fence.why === "lost" && before.findLast(event => event.node === fence.node);
     const after = events.filter(event => event.phase && event.time_ms >= fence.time_ms - SLACK_MS);
-    // The wait differs from case to case, and is known only until the node is seen again.
-    const seenMsAgo = nodes.find(node => node.id === fence.node)?.seen_ms_ago ?? 0;
-    const silenceMs = lost ? Math.max(0, seenMsAgo - lost.ms_ago) : 0;
-    const beginMs = lost ? lost.time_ms - silenceMs : fence.time_ms;
-    const reached = {};
-    let endMs = beginMs;
-    for (const [phase, words] of Object.entries(PHASES)) {
-        const last = phase === "silence" ? lost : after.findLast(event => event.phase === phase);
+    const usual = `${PHASES.silence}; the usual limit is ${duration(status.silence_limit_ms)}`;
+    const reached = lost ? { silence: [clock(lost.time_ms), usual] } : {};
+    // Ages within one answer are exact. Its times of day are rounded anew each time.
+    let endMsAgo = (lost || after[0])?.ms_ago;
+    for (const [phase, words] of Object.entries(PHASES).slice(1)) {
+        const last = after.findLast(event => event.phase === phase);
         if (!last) continue;
-        const tookMs = Math.max(0, last.time_ms - endMs);
-        reached[phase] = [phase === "silence" && !silenceMs ? null : `+${duration(tookMs)}`, words];
-        endMs += tookMs;
+        const tookMs = Math.max(0, endMsAgo - last.ms_ago);
+        reached[phase] = [`+${duration(tookMs)}`, words];
+        endMsAgo -= tookMs;
     }
-    const story = `${name(fence.node)} ${REASONS[fence.why] ?? "was evicted"} at ${clock(beginMs)}`;
+    const story = `${name(fence.node)} ${REASONS[fence.why] ?? "was evicted"} at ${clock(fence.time_ms)}`;
     if (fence.took_ms === null) {
         return [h("p", state("warn", `${story}, and is not fenced yet.`)), track(reached, "Not yet")];
     }
-    return [h("p", `Last failover: ${story}, and was fenced.`), after.length > 0 && track(reached, "No event")];
+    // Once the log has dropped the first events, the remaining ones would get wrong times.
+    const isInLog = events[0]?.time_ms < fence.time_ms - SLACK_MS && after.length > 0;
+    return [h("p", `Last failover: ${story}, and was fenced.`), isInLog && track(reached, "No event")];
 }
 
 function entry({ number, time_ms, ms_ago, phase, level, text, times }) {
     const words = times > 1 ? `${text} (${times} times)` : text;
     return h("li", { "data-key": number }, h("time", clock(time_ms ?? Date.now() - ms_ago)),
-        level === "alarm" ? state("bad", words) : h("span", words), h("span.tag", phase));
+        level === "alarm" ? state("bad", words) : h("span", prose(words)), h("span.tag", phase));
 }
 
 function toggle() {

@@ -14,10 +14,12 @@ export function clock(unixMs) {
     return day + time.toLocaleTimeString("en-GB");
 }
 
-export const state = (tone, words) => h(`span.state.${tone}`, words);
-
 /** A sentence of the agent, which puts commands between backticks. */
-export const prose = text => text.split("`").map((part, index) => index % 2 ? h("code", part) : part);
+export const prose = text => text.split(/`([^`]+)`/).map((part, index) => index % 2 ? h("code", part) : part);
+export const paragraph = text => h("p", prose(text));
+/** The words of a command, with their line breaks. */
+export const message = text => h("p.message", prose(text));
+export const state = (tone, words) => h(`span.state.${tone}`, h("span", prose(words)));
 export const hint = text => text && h("p.hint", typeof text === "string" ? prose(text) : text);
 export const button = (label, onclick, look = "secondary") => h(`button.${look}`, { type: "button", onclick }, label);
 
@@ -47,7 +49,7 @@ let helpTexts = 0;
 export function field(label, control, help) {
     const id = `help-${helpTexts++}`;
     if (help) control.setAttribute("aria-describedby", id);
-    return h("div.field", h("label", h("span", label), control), help && h("p.hint", { id }, help));
+    return h("div.field", h("label", h("span", label), control), help && h("p.hint", { id }, prose(help)));
 }
 
 export const input = (value, attributes) =>

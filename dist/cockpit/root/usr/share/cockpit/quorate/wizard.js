@@ -2,13 +2,14 @@
 
 import { Dialog } from "./dialog.js";
 import { h } from "./dom.js";
-import { dryRun, offer, startChoice } from "./setup.js";
-import { field, input, notice, select, state, table, words } from "./widgets.js";
+import { Refusal, blame, reword } from "./mistakes.js";
+import { dryRun, offer } from "./plan.js";
+import { option, startChoice } from "./setup.js";
+import { field, input, notice, paragraph, select, state, table, words } from "./widgets.js";
 
 const steps = current => h("ol.track", ["Machines", "Network and storage", "Review"].map((name, index) =>
     h(index <= current ? "li.reached" : "li", { "aria-current": index === current && "step" }, name)));
 
-const option = (name, value) => value ? [name, value] : [];
 const size = bytes => bytes < 2 ** 30 ? `${Math.round(bytes / 2 ** 20)} MiB` : `${+(bytes / 2 ** 30).toFixed(1)} GiB`;
 
 export function wizard() {
@@ -23,30 +24,51 @@ export function wizard() {
             "As [user@]host. Root on this machine must reach them with ssh and without a password."),
         field("Package (optional)", deb, "For machines without quorate. An installed .deb is copied; name an .rpm."),
     ], "Next", async back => {
-        const given = ["--name", name.value.trim(), ...option("--package", deb.value.trim()), "--",
-            ...words(hosts.value)];
-        const found = await dryRun(given);
-        // Other problems may go away with the choices of the next step. The review reports those that remain.
+        const given = ["--name", name.value.trim(), ...option("--package", deb), "--", ...words(hosts.value)];
+        const found = await dryRun({ command: ["setup", "--lvm"], words: given });
         const reached = found.all("machine").flatMap(machine => [machine.host, machine.name]);
-        if (!found.ok && words(hosts.value).some(host => !reached.includes(host))) throw found.failure;
-        if (!found.all("network").length || !found.all("disk").some(disk => disk.shared)) throw found.failure;
+        const unreached = words(hosts.value).filter(host => !reached.includes(host));
+        const refusal = blame(found.failure, [
+            { control: name, clues: ["cluster name"] },
+            { control: deb, clues: ["--package takes", "not installed"], option: "--package" },
+            { control: hosts, clues: [...unreached, "Name the other machines"] },
+        ]);
+        const hasChoices = found.all("network").length && found.all("disk").some(disk => disk.shared);
+        // Other problems may go away with the choices of the next step, which shows them.
+        if (!found.ok && refusal.mistakes.length) throw new Refusal([], refusal.mistakes);
+        if (!found.ok && !hasChoices) throw refusal;
         storage(dialog, given, found, back);
     });
 }
 
-/** The fields about the file system, and a function that returns their options. */
+/** The `fields` about the file system, and functions that return their `options` and how a refusal names them. */
 function fileSystem() {
-    const kind = select([["gfs2", "GFS2, on all nodes at once"], ["service", "For a service, on one node"],
-        ["", "None"]]);
+    const kind = select([["lvm", "GFS2 on LVM, on all nodes at once"], ["gfs2", "GFS2 without LVM"],
+        ["service", "For a service, on one node"], ["", "None"]]);
     const [directory, service] = [input("/storage"), input("web")];
-    const fields = [field("File system", kind), field("Mount point", directory), field("Service name", service)];
+    const fields = [
+        field("File system", kind, "With LVM, a file system can later grow onto more disks."),
+        field("Mount point", directory), field("Service name", service),
+    ];
     kind.onchange = () => {
-        fields[1].hidden = !kind.value;
-        fields[2].hidden = kind.value !== "service";
+        directory.required = kind.value !== "";
+        service.required = kind.value === "service";
+        fields[1].hidden = !directory.required;
+        fields[2].hidden = !service.required;
     };
     kind.onchange();
-    const value = () => kind.value === "service" ? `${service.value}:${directory.value}` : directory.value;
-    return [fields, () => kind.value ? [`--${kind.value}`, value()] : ["--no-file-system"]];
+    const options = () => ({
+        "lvm": ["--gfs2", directory.value.trim(), "--lvm"],
+        "gfs2": ["--gfs2", directory.value.trim()],
+        "service": ["--service", `${service.value.trim()}:${directory.value.trim()}`],
+        "": ["--no-file-system"],
+    })[kind.value];
+    const suspects = () => [
+        { control: service, clues: ["].name:"] },
+        { control: directory, clues: ["mount point", "another directory"] },
+        { control: kind, clues: ["lacks the modules"] },
+    ];
+    return { fields, options, suspects };
 }
 
 const diskTable = disks => table(["Disk", "Size", "Model", "State"], disks.map(disk => [
@@ -67,18 +89,23 @@ function storage(dialog, given, { all }, back) {
         start: startChoice(),
     };
     choices.data.required = choices.qdisk.required = true;
-    const [fileSystemFields, fileSystemOptions] = fileSystem();
+    const { fields, options, suspects } = fileSystem();
+    const form = h("div.fields",
+        field("Data disk", choices.data, "Failed nodes are fenced from this disk."),
+        field("Quorum disk", choices.qdisk, "Lets the last node keep running. May be the data disk."),
+        field("Network", choices.network), field("Start", choices.start), fields);
+    const allSuspects = () =>
+        [...suspects(), ...Object.entries(choices).map(([name, control]) => ({ control, option: `--${name}` }))];
+    const problems = all("problem").filter(problem => problem.fatal).map(({ text }) => reword(text, allSuspects()));
     dialog.ask([
         steps(1),
         h("p", state("good", `Reached ${all("machine").map(machine => machine.name).join(", ")}`)),
-        diskTable(all("disk")),
-        h("div.fields",
-            field("Data disk", choices.data, "Failed nodes are fenced from this disk."),
-            field("Quorum disk", choices.qdisk, "Lets the last node keep running. May be the data disk."),
-            field("Network", choices.network), field("Start", choices.start), fileSystemFields),
+        problems.length > 0 && notice("warn", "The proposals below do not work yet", problems.map(paragraph)),
+        diskTable(all("disk")), form,
     ], "Next", back => {
         const chosen = Object.entries(choices).flatMap(([name, control]) => [`--${name}`, control.value]);
         const above = [steps(2), notice("warn", "Nothing has changed yet. These steps write to the chosen disks.")];
-        return offer(dialog, [...chosen, ...fileSystemOptions(), ...given], "Create cluster", { above, back });
+        const job = { command: ["setup", ...chosen, ...options()], words: given, fields: allSuspects() };
+        return offer(dialog, job, "Create cluster", { above, back });
     }, { back });
 }
