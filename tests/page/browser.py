@@ -16,9 +16,9 @@ DESKTOP = (1440, 1140)
 PHONE = (360, 1040)
 
 
-def until(what, condition):
+def until(what, condition, patience_s=PATIENCE_S):
     """Waits until the condition returns something true, and returns that."""
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + patience_s
     while time.monotonic() < deadline:
         try:
             if result := condition():
@@ -26,7 +26,7 @@ def until(what, condition):
         except (NoSuchElementException, StaleElementReferenceException):
             pass
         time.sleep(0.25)
-    raise AssertionError(f"waited {PATIENCE_S} s for {what}")
+    raise AssertionError(f"waited {patience_s} s for {what}")
 
 
 class Browser:
@@ -96,9 +96,30 @@ class Browser:
             control.clear()
             control.send_keys(value)
 
+    def value(self, label):
+        return self.control(label).get_property("value")
+
+    def type_over(self, label, text):
+        """Pastes a text over that of a field. Key by key, a whole file would take minutes."""
+        paste = "arguments[0].focus(); arguments[0].select(); document.execCommand('insertText', false, arguments[1])"
+        self.script(paste, self.control(label), text)
+
+    def mistake(self, label):
+        """Waits for an objection below a field, which then has the focus, and returns its words."""
+        alerts = "return [...arguments[0].closest('.field').querySelectorAll('[role=alert]')].map(it => it.innerText)"
+        words = " ".join(until(f"a mistake at {label}", lambda: self.script(alerts, self.control(label))))
+        assert self.driver.switch_to.active_element == self.control(label)
+        return words
+
+    def await_poll(self):
+        """Waits until all that the page shows was asked for after this call."""
+        for _ in range(2):
+            seen = self.text(".top .hint")
+            until("a poll", lambda: self.text(".top .hint") != seen)
+
     def finish(self, result="Done"):
         """Waits for the end of the dialog's work, checks the result, and closes the dialog."""
-        until("the result", lambda: self.text("dialog footer") == "Close")
+        until("the result", lambda: self.text("dialog footer").endswith("Close"))
         assert self.text("dialog .notice").startswith(result), self.text("dialog")
         self.click("Close")
         until("the dialog to close", lambda: not self.count("dialog"))

@@ -1,37 +1,15 @@
-"""The life of a cluster, led through the page. Each check begins where the one before it ended."""
+"""The life of a cluster, led through the page."""
 
 import re
 
 from selenium.webdriver import Keys
 
 from browser import DESKTOP, PHONE, until
-from machines import SOURCE, WWID, golden
+from machines import LAB, SOURCE, STAND_INS, WWID, golden
+from parts import COMMENT, TIMING, apply, check, healthy
 
-CHECKS = []
-check = CHECKS.append
-
-COMMENT = "# Slow on purpose: a busy host must not fence a node. <img src=x>"
-TIMING = f"""
-{COMMENT}
-[timing]
-max_pause_ms = 14000  # 14 s
-heartbeat_ms = 200
-join_wait_ms = 16000
-io_timeout_ms = 15000
-fence_timeout_ms = 40000
-"""
-
-
-def apply(page, *differences, result="Done"):
-    page.click("Show differences")
-    page.see(*differences, within="dialog")
-    page.click("Apply")
-    page.finish(result)
-
-
-def healthy(page, nodes=3):
-    page.card("Redundancy", f"{nodes} of {nodes} nodes online")
-    until("three good verdicts and no notice", lambda: (page.count(".verdict.good"), page.count(".notice")) == (3, 0))
+# With these, setup finds all that a GFS2 on LVM needs.
+GFS2_TOOLS = dict.fromkeys(["modprobe", "mkfs.gfs2", "lvm", "lvmlockd"], "")
 
 
 def unknown(page, reason):
@@ -40,24 +18,62 @@ def unknown(page, reason):
     assert page.count("main .good") == 0
 
 
-@check
+@check("wizard")
 def wizard_mistake(lab, page):
-    "wizard: names a machine that cannot be reached"
-    page.open(lab.url)
+    "wizard: a bad name, machine or package is named at its field"
     page.click("Create a cluster")
     page.fill("Cluster name", "shop")
-    page.fill("Other machines", "node2 nowhere")
-    page.click("Next")
-    page.see("Cannot log in to nowhere")
-
-
-@check
-def wizard(lab, page):
-    "wizard: proposes disks, shows the plan, creates the cluster"
     page.fill("Other machines", "node2 node3")
-    page.click("Next")
-    page.see("Reached node1, node2, node3", "Shared, empty", "Not shared")
-    lab.shoot("wizard", size=(1200, 800))
+    for label, bad, words in [
+        ("Cluster name", "my shop", "not a valid cluster name"),
+        ("Other machines", "node2 nowhere", "Cannot log in to nowhere"),
+        ("Package (optional)", "/no.deb", "There is no file /no.deb"),
+    ]:
+        good = page.value(label)
+        page.fill(label, bad)
+        page.click("Next")
+        assert words in page.mistake(label) and not re.search("--|`", page.text("dialog")), page.text("dialog")
+        page.fill(label, good)
+
+
+@check("wizard")
+def wizard_default(lab, page):
+    "wizard: proposes disks and a GFS2 on LVM, and plans that"
+    with lab.tools(GFS2_TOOLS):
+        page.click("Next")
+        page.see("Reached node1, node2, node3", "Shared, empty", "Not shared")
+        assert not page.count("dialog .notice"), page.text("dialog")
+        lab.shoot("wizard", size=(1200, 800))
+        page.click("Next")
+        page.see("Make /storage on the shared volume group shared", within="dialog .plan")
+        page.click("Back")
+        page.fill("Start", "By rebooting, one by one")
+        page.click("Next")
+        page.see("Reboot, and wait for the agent On node2", "Reboot this machine", within="dialog .plan")
+        page.click("Back")
+        page.fill("Start", "Now")
+        page.fill("File system", "GFS2 without LVM")
+        page.click("Next")
+        page.see("Mount /storage", within="dialog .plan")
+        assert "volume group" not in page.text("dialog .plan")
+        page.click("Back")
+
+
+@check("wizard")
+def wizard_storage_mistake(lab, page):
+    "wizard: a bad mount point or service is named at its field"
+    page.fill("File system", "For a service, on one node")
+    for label, bad, words in ("Mount point", "/etc", "not a usable mount point"), ("Service name", "my web", "name"):
+        good = page.value(label)
+        page.fill(label, bad)
+        page.click("Next")
+        assert words in page.mistake(label) and not re.search("--|`", page.text("dialog")), page.text("dialog")
+        page.fill(label, good)
+
+
+@check("wizard")
+def wizard(lab, page):
+    "wizard: shows the plan, creates the cluster"
     page.fill("File system", "None")
     page.fill("Start", "At the next boot")
     page.click("Next", "Commands")
@@ -68,59 +84,64 @@ def wizard(lab, page):
     page.finish()
 
 
-@check
+@check("wizard")
 def start(lab, page):
-    "wizard: setup continues, and starts the agents"
+    "wizard: setup continues, and starts the agents by a reboot, this machine last"
     lab.node1.sh(f"cat >> {SOURCE}", input=TIMING)
-    page.click("Continue setup", "Show the plan", "Update")
+    page.click("Continue setup")
+    page.fill("Start missing agents", "By rebooting, one by one")
+    page.click("Show the plan", "Update")
+    page.see("This machine reboots now")
     page.finish()
+    assert (LAB / "reboots").read_text().split() == ["node2", "node3", "node1"]
     healthy(page)
 
 
-@check
+@check("forms")
 def edit_file(lab, page):
     "file: differences first, then active and on all machines"
+    version = lab.node1.ask("status")["config_version"]
     page.click("Configuration", "Edit the file")
     page.control("cluster.toml").send_keys(Keys.CONTROL, Keys.END, Keys.NULL, Keys.BACKSPACE * 5, "1000")
     page.click("Show differences")
-    page.see("fence_timeout_ms: 40000 -> 41000", "version: 2 -> 3")
-    assert lab.node1.ask("status")["config_version"] == 2 and "= 41000" not in lab.node1.source()
+    page.see("fence_timeout_ms: 40000 -> 41000", f"version: {version} -> {version + 1}")
+    assert lab.node1.ask("status")["config_version"] == version and "= 41000" not in lab.node1.source()
     page.click("Back")
     apply(page, "41000")
-    assert lab.node3.ask("status")["config_version"] == 3 and "= 41000" in lab.node3.source()
+    assert lab.node3.ask("status")["config_version"] == version + 1 and "= 41000" in lab.node3.source()
     lab.node3.sh(f"quorate config diff {SOURCE} /boot/initrd.img-*")
 
 
-@check
+@check("forms")
 def secrets(lab, page):
     "file: keys are not shown, stay private, and leave no draft"
     page.click("Edit the file")
     text = page.control("cluster.toml").get_property("value")
-    assert COMMENT in text and "(secret 1)" in text and not re.search("[0-9a-f]{64}", page.driver.page_source)
+    assert COMMENT in text and "(secret 1 " in text and not re.search("[0-9a-f]{64}", page.driver.page_source)
     assert lab.node1.sh(f"stat -c %a {SOURCE}; find /etc/quorate -name 'draft*'") == "600\n"
     page.click("Cancel")
 
 
-@check
+@check("forms")
 def heuristics(lab, page):
     "heuristics: a mistake is shown as text; add, edit, remove"
     page.click("Add heuristic")
     page.fill("Target", "<img src=x>")
     page.click("Show differences")
-    page.see("Not possible", "<img src=x>")
+    assert "<img src=x>" in page.mistake("Target")
     assert page.count("img") == 0
     page.fill("Kind", "link")
     page.fill("Target", "eth0")
     apply(page, 'added: kind = "link"')
     page.click("Edit link eth0")
     page.fill("Score", "2")
-    apply(page, "score: 1 -> 2")
+    apply(page, "score: 1 -> 2", "+score = 2")
     page.click("Remove link eth0")
     apply(page, "removed")
     assert COMMENT in lab.node2.source() and "# 14 s" in lab.node2.source()
 
 
-@check
+@check("forms")
 def data_disks(lab, page):
     "data disks: add, remove"
     device, roles = f"wwid:{WWID}3", lambda: [disk["role"] for disk in lab.node3.ask("keys")["disks"]]
@@ -135,7 +156,7 @@ def data_disks(lab, page):
     until("one disk", lambda: roles() == ["active"])
 
 
-@check
+@check("forms")
 def add_services(lab, page):
     "services: add two, edit one"
     page.click("Add service")
@@ -145,7 +166,7 @@ def add_services(lab, page):
     page.click("Add resource")
     page.fill("Program", "/usr/local/sbin/web")
     lab.shoot("service", for_docs=False)
-    apply(page, "service[web]: added", "program /usr/local/sbin/web")
+    apply(page, "service[web]: added", '+program = "/usr/local/sbin/web"', "Allow the resources")
     page.click("Add service")
     page.fill("Name", "mail")
     page.fill("Nodes", "node1")
@@ -159,24 +180,44 @@ def add_services(lab, page):
     lab.shoot("configuration", for_docs=False)
 
 
-@check
-def drift(lab, page):
-    "file: an edit by hand is noticed, not overwritten, and applied"
-    page.click("Edit quorum disk")
-    page.fill("Minimum score", "1")
-    page.click("Show differences")
-    page.see("No differences from the running configuration")
-    lab.node1.sh(f"sed -i 's/^join_wait_ms = 16000/join_wait_ms = 17000/' {SOURCE}")
-    page.click("Apply")
-    page.finish(f"Not completed {SOURCE} was changed meanwhile")
-    page.see("cluster.toml is not the active configuration")
-    page.click("Apply the file")
-    apply(page, "16000 -> 17000")
-    page.card(SOURCE, "Active This file")
-    page.gone("not the active configuration")
+@check("forms")
+def optional(lab, page):
+    "services: a resource can be optional"
+    with lab.tools({"exporter": (STAND_INS / "web").read_text().replace("web", "exporter")}):
+        page.click("Configuration", "Edit mail")
+        page.fill("Kind of resource", "program")
+        page.click("Add resource")
+        page.fill("Program", f"{STAND_INS}/exporter")
+        page.fill("Optional", "Yes")
+        apply(page, "+optional = true")
+        page.card("Services", "exporter (optional)")
+        assert "optional = true" in lab.node3.running()
+        page.click("Edit mail")
+        assert page.value("Optional") == "yes"
+        page.click("Remove resource")
+        apply(page, "-optional = true")
 
 
-@check
+@check("forms")
+def pause(lab, page):
+    "tolerated pause: a form changes it"
+    page.click("Edit tolerated pause")
+    page.fill("Tolerated pause in seconds", "100")
+    page.click("Show the plan")
+    assert "45" in page.mistake("Tolerated pause in seconds")
+    for seconds in 13, 14:
+        page.fill("Tolerated pause in seconds", str(seconds))
+        page.click("Show the plan")
+        page.see(f"-> {seconds}000", within="dialog")
+        page.click("Apply")
+        page.finish()
+        page.card("Tolerated pause", f"{seconds}.0 s")
+        assert f"max_pause_ms = {seconds}000" in lab.node3.running()
+        page.click("Edit tolerated pause")
+    page.click("Cancel")
+
+
+@check("overview")
 def overview(lab, page):
     "overview: storage, votes, nodes, services, disks, lockspaces"
     page.click("Overview")
@@ -192,7 +233,7 @@ def overview(lab, page):
     lab.shoot("healthy", size=(1440, 1030))
 
 
-@check
+@check("overview")
 def failover(lab, page):
     "a node fails: silence, view, fence, activation, service"
     page.tab_to("Drain node2")
@@ -201,17 +242,29 @@ def failover(lab, page):
         page.see("No heartbeat from node3")
         lab.shoot("failing")
         page.tab_to("Drain node2")
+    page.script("""window.falseGreens = [];
+        new MutationObserver(() => {
+            const row = document.querySelector("[aria-label=Services] [data-key=web]");
+            if (row && !row.querySelector(".good") && document.querySelector(".health .good")) {
+                falseGreens.push(row.innerText);
+            }
+        }).observe(document.body, { subtree: true, childList: true, attributes: true })""")
     lab.node3.signal("KILL")
-    page.card("Timeline", "node3 stopped responding", "Silence +", "View +", "Fence +", "Activation +", "Service +")
+    page.card("Timeline", "node3 stopped responding", "Contact lost", "View +", "Fence +", "Activation +", "Service +")
     page.card("Services", "web Running node2")
+    assert page.script("return falseGreens") == []
     page.card("Redundancy", "Can survive 1 node failure", "missing: node3")
     assert page.focused() == "Drain node2", "a refresh took the focus"
     lab.shoot("recovered")
+    page.await_poll()
+    story = page.text("[aria-label=Timeline] > div")
     lab.node3.reboot()
+    page.click("Configuration", "Overview")
     healthy(page)
+    assert page.text("[aria-label=Timeline] > div") == story
 
 
-@check
+@check("overview")
 def keyboard(lab, page):
     "keyboard only: Escape cancels, focus returns; drain, undrain"
     page.tab_to("Drain node2")
@@ -232,7 +285,7 @@ def keyboard(lab, page):
         assert lab.node1.ask("services")["drained"] == drained
 
 
-@check
+@check("overview")
 def service_requests(lab, page):
     "services: move, restart, freeze, thaw, stop, start"
     page.click("Move web")
@@ -248,7 +301,7 @@ def service_requests(lab, page):
         page.card("Services", f"web {state}")
 
 
-@check
+@check("overview")
 def dark(lab, page):
     "dark mode follows the system, and Cockpit's own setting"
     is_dark = lambda: page.script("return getComputedStyle(document.body).backgroundColor") == "rgb(15, 18, 20)"
@@ -260,9 +313,9 @@ def dark(lab, page):
     page.prefer("light")
 
 
-@check
+@check("overview")
 def phone(lab, page):
-    "360 pixels: no view or dialog scrolls sideways"
+    "360 pixels: no view or dialog scrolls sideways, even with long names"
     too_wide = """return [...document.querySelectorAll("html, dialog, .card, .events")]
         .filter(box => box.scrollWidth > box.clientWidth).map(box => box.ariaLabel ?? box.tagName)"""
     page.resize(PHONE)
@@ -272,19 +325,29 @@ def phone(lab, page):
         page.click(label)
         page.see(text)
         assert not page.script(too_wide), (label, page.script(too_wide))
-    page.click("Cancel")
-    page.resize(DESKTOP)
+    page.click("Cancel", "Add node")
+    assert page.control("Let the other nodes mount again").size["width"] <= 24
+    page.click("Cancel", "Overview")
+    services = lab.node1.ask("services")
+    services["services"][0]["name"] = "W" * 64
+    with lab.node1.replaying("services", services):
+        page.see("W" * 64)
+        for size in PHONE, DESKTOP:
+            page.resize(size)
+            page.await_poll()
+            assert not page.script(too_wide), (size, page.script(too_wide))
+    page.card("Services", "web")
 
 
-@check
+@check("nodes")
 def remove_service(lab, page):
     "services: remove"
-    page.click("Remove mail")
+    page.click("Configuration", "Remove mail")
     apply(page, "service[mail]: removed")
     until("one service", lambda: [service["name"] for service in lab.node2.ask("services")["services"]] == ["web"])
 
 
-@check
+@check("nodes")
 def add_node(lab, page):
     "nodes: add"
     page.click("Add node")
@@ -295,7 +358,7 @@ def add_node(lab, page):
     healthy(page, nodes=4)
 
 
-@check
+@check("nodes")
 def fence(lab, page):
     "nodes: fence, after a question that names the victim"
     page.click("Fence node4")
@@ -306,18 +369,34 @@ def fence(lab, page):
     assert lab.node1.ask("fences")["fences"][-1]["why"] == "ordered"
 
 
-@check
-def remove_node(lab, page):
-    "nodes: remove, but not a member"
-    page.click("Configuration", "Remove node2", "Show differences")
-    page.see("node2 is still a member")
-    page.click("Cancel", "Remove node4")
-    apply(page, "removed", "node4", result="Finished with warnings")
-    page.click("Overview")
+@check("nodes")
+def remove_absent_node(lab, page):
+    "nodes: remove one that does not answer, but only if it is said to be off"
+    lab.node4.switch_off()
+    page.click("Configuration", "Remove node4", "Show the plan")
+    assert "Switched off for good" in page.mistake("Its machine") and "--" not in page.text("dialog")
+    page.fill("Its machine", "Switched off for good")
+    page.click("Show the plan", "Remove node")
+    page.see("node4 is removed")
+    page.click("Close", "Overview")
     healthy(page)
 
 
-@check
+@check("nodes")
+def remove_member(lab, page):
+    "nodes: remove a member, whose service moves"
+    lab.node1.sh("quorate service move web node3 --yes")
+    page.click("Configuration", "Remove node3", "Show the plan")
+    page.see("Service web moves", within="dialog")
+    page.click("Remove node")
+    page.see("node3 is removed")
+    page.click("Close", "Overview")
+    healthy(page, nodes=2)
+    page.card("Services", "web Running node2")
+    lab.node3.sh(f"[ ! -e {SOURCE} ] && [ ! -e /etc/quorate/config ]")
+
+
+@check("overview")
 def hung(lab, page):
     "a command that hangs leaves nothing that looks healthy"
     lab.node1.sh("touch /run/hang")
@@ -327,7 +406,7 @@ def hung(lab, page):
     healthy(page)
 
 
-@check
+@check("overview")
 def recorded(lab, page):
     "recorded answers: no quorum; lockspaces and mounts"
     answers = {answer["kind"]: answer for answer in golden("blocked.json")}
@@ -340,6 +419,7 @@ def recorded(lab, page):
     page.card("Lockspaces", "Lockspace storage", "Members")
     page.card("File systems", "/storage", "Mounted")
     lab.shoot("blocked", for_docs=False, size=(1440, 1700))
+    assert "`" not in page.text()
     page.click("Grow /storage", "Show the plan")
     page.see("has no GFS2 file system for /storage", within="dialog")
     page.click("Cancel")
@@ -347,66 +427,26 @@ def recorded(lab, page):
     lab.node1.replay({**answers["status"], "health": {"state": "degraded", "reasons": [moving]}})
     page.see("Health: degraded")
     page.see("web is moving")
+    lab.node1.replay({**answers["status"], "health": {"state": "ok", "reasons": [{**moving, "outage": False}]}})
+    page.see("Health: ok, unless this lasts: web is moving", within=".health .warn")
     lab.node1.sh("rm /run/*.json")
     healthy(page)
 
 
-@check
-def quorum_disk(lab, page):
-    "quorum disk: its removal is saved, and said to need an outage"
-    page.click("Configuration", "Remove quorum disk", "Show differences")
-    page.see("A running cluster cannot make this change")
-    lab.shoot("differences", for_docs=False)
-    page.click("Save only")
-    page.finish("Saved, but not active")
-    page.see("cluster.toml is not the active configuration")
-
-
-@check
-def add_quorum_disk(lab, page):
-    "quorum disk: one that is added gets a new key, and needs an outage"
-    qdisk = lab.node1.ask("qdisk status")["qdisk"]
-    page.click("Add quorum disk")
-    page.fill("Device", qdisk["device"])
-    page.fill("Label", qdisk["label"])
-    page.click("Show differences")
-    page.see("qdisk.signing_key: (set) -> a new one", "A running cluster cannot make this change", within="dialog")
-    page.click("Save only")
-    page.finish("Saved, but not active")
-    lab.node1.sh(f"cat > {SOURCE}", input=lab.node2.source())
-    page.card(SOURCE, "Active This file")
-    page.gone("not the active configuration")
-
-
-@check
-def next_boot(lab, page):
-    "file: a change that needs a reboot says so, before and after"
-    page.click("Edit the file")
-    page.control("cluster.toml").send_keys(Keys.CONTROL, Keys.END, Keys.NULL, '[[hook]]\nprogram = "/bin/true"')
-    apply(page, "agent starts")
-    page.see("Some changes wait for a reboot")
-
-
-@check
+@check("access")
 def leave(lab, page):
     "leave; without an agent nothing looks healthy"
-    page.click("Overview", "Leave the cluster", "Leave")
+    lab.visit(lab.node1)
+    page.click("Leave the cluster", "Leave")
     page.finish()
     unknown(page, "No agent is running")
     until("the departure", lambda: lab.node2.ask("fences")["fences"][-1]["why"] == "left")
 
 
-@check
+@check("access")
 def limited(lab, page):
     "limited access: no actions, and nothing looks healthy"
-    page.open(lab.node2.serve_cockpit(9090, "nobody"))
+    lab.visit(lab.node2, "nobody")
     page.see("Limited access")
     unknown(page, "The state of the cluster is unknown")
     assert page.count("button") == 0
-
-
-@check
-def console(lab, page):
-    "no errors on the browser's console"
-    errors = page.errors()
-    assert not errors, errors

@@ -7,6 +7,7 @@ import json
 import os
 import re
 import subprocess
+from contextlib import contextmanager
 from pathlib import Path
 
 from browser import until
@@ -15,6 +16,7 @@ HERE = Path(__file__).parent
 DIST = HERE.parent.parent / "dist"
 # The run's directory, as all machines see it.
 LAB = Path("/usr/local/lab")
+STAND_INS = Path("/usr/local/sbin")
 SOURCE = "/etc/quorate/cluster.toml"
 
 WWID = "naa.600140500000000"
@@ -65,7 +67,7 @@ def prepare(directory, binary, cockpit):
         # A slow test machine must not pass for a hung agent.
         sed -i 's/timeoutMs: 8000/timeoutMs: 20000/' /usr/share/cockpit/quorate/command.js
         chmod -R a+rX /usr/share/cockpit
-        install "$4"/stand-ins/* /usr/local/sbin
+        install "$4"/stand-ins/* {STAND_INS}
         install "$5" /usr/sbin/quorate
         mkdir {LAB} /usr/local/dev
         mount -t tmpfs -o mode=755 tmpfs /usr/local/dev
@@ -82,6 +84,19 @@ def prepare(directory, binary, cockpit):
         truncate -s 64M {LAB}/wwid:{WWID}2
         truncate -s 8G {LAB}/wwid:{WWID}3
     """, directory, cockpit, DIST, HERE, binary)
+
+
+@contextmanager
+def tools(scripts):
+    """Gives all machines these programs for a while. Yields a function that lists the calls of some of them."""
+    log = LAB / "tools.log"
+    log.write_text("")
+    for name, script in scripts.items():
+        (STAND_INS / name).write_text(f'#!/bin/sh\necho "$(uname -n) {name} $*" >> {log}\n{script}\n')
+        (STAND_INS / name).chmod(0o755)
+    yield lambda *names: [call for call in log.read_text().splitlines() if call.split()[1] in names]
+    for name in scripts:
+        (STAND_INS / name).unlink()
 
 
 class Machine:
@@ -136,9 +151,49 @@ class Machine:
     def source(self):
         return self.sh(f"cat {SOURCE}")
 
-    def replay(self, answer):
+    def active(self):
+        return json.loads(self.sh("quorate config get --json"))
+
+    def running(self):
+        return self.sh("quorate config show --running")
+
+    def files(self):
+        """The digests of all that a change may write."""
+        return self.sh("find /etc/quorate /boot -type f | sort | xargs sha256sum")
+
+    def change(self, edit):
+        """Applies the text that `edit` makes of the active one, as another admin would."""
+        active = self.active()
+        self.sh(f"quorate config apply - --base {active['revision']} --yes", input=edit(active["text"]))
+
+    def replay(self, answer, command=None):
         """Lets a command print this answer, in place of the agent's."""
-        self.sh(f"cat > /run/answer; mv /run/answer /run/{answer['kind']}.json", input=json.dumps(answer))
+        self.sh(f"cat > /run/answer; mv /run/answer /run/{command or answer['kind']}.json", input=json.dumps(answer))
+
+    @contextmanager
+    def replaying(self, command, answer):
+        self.replay(answer, command)
+        yield
+        self.sh(f"rm /run/{command}.json")
+
+    @contextmanager
+    def locked(self):
+        """Holds the lock that a command takes to change the cluster."""
+        hold = ["flock", "/run/quorate/command.lock", "sh", "-c", "echo; cat"]
+        with subprocess.Popen(self.enter + hold, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
+            holder.stdout.readline()
+            yield
+
+    def switch_off(self):
+        self.sh("systemctl stop quorate.service")
+        (LAB / f"{self.name}.pid").rename(LAB / f"{self.name}.off")
+
+    @contextmanager
+    def switched_off(self):
+        self.switch_off()
+        yield
+        (LAB / f"{self.name}.off").rename(LAB / f"{self.name}.pid")
+        self.reboot()
 
     def signal(self, name):
         self.sh(f"kill -{name} $(cat /run/agent.pid)")
@@ -147,9 +202,9 @@ class Machine:
         """Starts a new agent as soon as the old one has exited. Its services end as they would at a reset."""
         self.sh("flock /run/agent.lock true; rm -f /run/*.active; systemctl restart quorate.service")
 
-    def serve_cockpit(self, port, user):
+    def serve_cockpit(self, port, user, group):
         """Starts a Cockpit without a login, which only the test's own network can reach. Returns its address."""
-        become = ["setpriv", "--reuid", user, "--regid", "nogroup", "--clear-groups", "env", "HOME=/tmp"]
+        become = ["setpriv", "--reuid", user, "--regid", group, "--clear-groups", "env", "HOME=/tmp"]
         server = ["/usr/lib/cockpit/cockpit-ws", "--no-tls", "--port", str(port), "--local-session=cockpit-bridge"]
         with open(LAB / f"cockpit-{user}.log", "a") as log:
             subprocess.Popen(self.enter + become + server, stdout=log, stderr=log)

@@ -26,6 +26,13 @@ pub struct Page {
     /// write the pictures in docs/images
     #[argh(switch)]
     screenshots: bool,
+    /// run only this part: wizard, forms, overview, previews, storage, conflicts, drafts, stress, nodes or access; can
+    /// be repeated
+    #[argh(option)]
+    only: Vec<String>,
+    /// the number of changes that the four clients of the part `stress` make (default 4)
+    #[argh(option, default = "4")]
+    changes: u32,
 }
 
 impl Page {
@@ -43,6 +50,8 @@ impl Page {
         command.args(["--pdeathsig", "KILL", "unshare", "--mount", "--net", "--pid", "--mount-proc", "--kill-child"]);
         command.args(["/usr/bin/python3", "-B"]).arg(paths::workspace().join("tests/page/run.py"));
         command.args([run.files(), &binary, &cockpit]);
+        command.arg(format!("--changes={}", self.changes));
+        command.args(self.only.iter().map(|part| format!("--only={part}")));
         if self.screenshots {
             let images = paths::workspace().join("docs/images");
             fs::create_dir_all(&images)?;
