@@ -24,6 +24,7 @@ const WITHOUT_VMS: &[(&str, Tier, Test)] = &[
     ("containers::package", Subject, containers::package),
     ("containers::web", Subject, containers::web),
     ("containers::accidents", Subject, accidents::services),
+    ("containers::engines", Subject, accidents::engines),
     ("containers::guards", Subject, accidents::guards),
     ("containers::health", Subject, accidents::health),
     ("containers::two-nodes", Subject, accidents::two_nodes),

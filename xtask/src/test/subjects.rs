@@ -51,8 +51,9 @@ pub const SUBJECTS: &[Subject] = &[
     Subject {
         name: "services",
         paths: "src/cluster/services/ src/agent/services/ src/resource/ tests/system/src/accidents/ \
-                tests/system/src/vm/services/",
-        tests: "containers::web containers::accidents containers::guards vm::services vm::guards vm::thin-pool vm::nfs",
+                tests/system/src/vm/services/ dist/debian/root/usr/lib/quorate/docker-container",
+        tests: "containers::web containers::accidents containers::engines containers::guards vm::services vm::guards \
+                vm::thin-pool vm::nfs",
     },
     Subject {
         name: "reconfiguration",

@@ -78,6 +78,30 @@ has_records() {
 	[ "$found" = "$2" ]
 }
 
+# Makes the image localhost/web for the engine $1. Its server notes each start in /data, and serves that directory.
+make_image() {
+	install -D /usr/bin/busybox /root/image/busybox
+	printf '%s\n' '#!/busybox sh' 'trap exit TERM' 'echo start >>/data/starts && /busybox sync /data/starts /data' \
+		'/busybox httpd -f -h /data & wait' | install /dev/stdin /root/image/serve
+	tar -C /root/image -c . | $1 import --change 'CMD ["/serve"]' - localhost/web
+}
+
+# A node is a container itself. Its root is an overlay, and it may set no limit. It may make no device either, which
+# runc can do without, but not crun.
+adapt_engines() {
+	mkdir -p /etc/docker
+	echo '{"storage-driver": "vfs", "bridge": "none", "iptables": false}' >/etc/docker/daemon.json
+	printf '[storage]\ndriver = "vfs"\ngraphroot = "/var/lib/containers"\nrunroot = "/run/containers"\n' \
+		>/etc/containers/storage.conf
+	printf '[containers]\npids_limit = 0\ndefault_ulimits = []\n[engine]\nruntime = "runc"\n' \
+		>/etc/containers/containers.conf
+}
+
+# Succeeds if the container that has the floating IP finds $1 starts in its volume.
+has_starts() {
+	[ "$(curl -sf http://10.0.0.50/starts | wc -l)" = "$1" ]
+}
+
 # Adds the line $1 to /etc/fstab. systemd skips the devices there if /sys is read-only, and then has no units for them.
 add_to_fstab() {
 	printf '#!/bin/sh\nexec unshare --mount lab generate_mounts "$@"\n' |
@@ -94,7 +118,7 @@ generate_mounts() {
 
 # Sets all services. The words are:
 #   service:NAME[:NODE]   begins one, which prefers this node or else node1
-#   address[:IP], mount:DIRECTORY[:DEVICE], requires:DIRECTORY, unit:NAME, program:NAME, agent:TYPE[:A=B,...]
+#   address[:IP], mount:DIRECTORY[:DEVICE], requires:DIRECTORY, unit:NAME[:TYPE], program:NAME, agent:TYPE[:A=B,...]
 #   failback
 #   KEY=VALUE, @FILE      a line or a file of TOML
 # Under quorate each node prepares itself, and node1 applies it.
@@ -121,7 +145,7 @@ toml() {
 	address) echo "address = '${3:-10.0.0.50}/24'" ;;
 	mount) echo "device = '${4:-/dev/shared}'\ndirectory = '$3'" ;;
 	requires) echo "directory = '$3'" ;;
-	unit) echo "unit = '$3.service'" ;;
+	unit) echo "unit = '$3.${4:-service}'" ;;
 	program) echo "program = '/etc/init.d/$3'" ;;
 	agent) echo "agent = 'heartbeat:$3'\nparameters = ['$(echo "$4" | sed "s/,/', '/g")']" ;;
 	@*) cat "${1#@}" ;;

@@ -26,7 +26,8 @@ use quorate::admin::prepare::wishes::Wishes;
 use quorate::config::schema::text;
 use quorate_lab::containers::{Containers, System};
 use quorate_lab::machines::Machines;
-use quorate_lab::vm::distro::{SERVERS_SUITE, Tree};
+use quorate_lab::vm::distro::{SERVERS_SUITE, SUITE, Tree};
+use xtask::paths::RunDir;
 use xtask::process;
 
 /// The clusters mostly wait, so two processors carry this many.
@@ -54,6 +55,11 @@ pub fn guards() -> Result<()> {
 /// What an administrator is told of faults, and of harmless events.
 pub fn health() -> Result<()> {
     play_all(include_str!("health.txt"))
+}
+
+/// Services that are containers of Podman and of Docker. Quadlets need the Podman of Debian 13.
+pub fn engines() -> Result<()> {
+    play_all_in(include_str!("engines.txt"), |run| Tree::extended(SUITE, "engines", include_str!("engines.sh"), run))
 }
 
 /// Faults of network and storage in the cluster that setup writes for two machines, with each node as the owner.
@@ -133,9 +139,14 @@ fn parse(text: &str) -> Result<Vec<Case<'_>>> {
 }
 
 fn play_all(text: &str) -> Result<()> {
+    play_all_in(text, |run| Tree::extended(SERVERS_SUITE, "daemons", include_str!("packages.sh"), run))
+}
+
+/// Plays the cases in the system that `unpack` makes.
+fn play_all_in(text: &str, unpack: impl FnOnce(&RunDir) -> Result<Tree>) -> Result<()> {
     process::be_quiet();
     let system = System::install(|run| {
-        let tree = Tree::extended(SERVERS_SUITE, "daemons", include_str!("packages.sh"), run)?;
+        let tree = unpack(run)?;
         tree.add_file("usr/sbin/record-health", 0o755, "#!/bin/sh\nexec lab record_health\n")?;
         tree.add_file("usr/sbin/lab", 0o755, include_str!("lab.sh")).map(|()| tree)
     })?;
