@@ -27,7 +27,7 @@ Get started
   status     Show cluster health, nodes, file systems and services
 Manage
   node       list, add, remove, drain, undrain, fence
-  service    list, start, stop, restart, move, freeze, thaw, repair
+  service    list, add, edit, remove, start, stop, restart, move, freeze, thaw
   fs         list, create, grow, check, locks
   disk       list, test, add, remove
   cluster    start, stop, restart, upgrade, test, new-secret, destroy

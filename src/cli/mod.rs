@@ -240,7 +240,7 @@ fn print_help(help: &str) {
 }
 
 /// Commands that users of pcs try, each with a suggestion. By spelling, "cluster setup" would suggest "cluster stop".
-const GUESSES: [(&str, &str); 13] = [
+const GUESSES: [(&str, &str); 16] = [
     ("cluster setup, cluster sync", "did you mean `quorate setup`"),
     ("cluster status, quorum", "did you mean `quorate status`"),
     ("node status", "did you mean `quorate node list`"),
@@ -249,7 +249,10 @@ const GUESSES: [(&str, &str); 13] = [
     ("node standby, node unstandby", "see `quorate node drain` and `quorate node undrain`"),
     ("node start, node stop", "run `systemctl start quorate` or `systemctl stop quorate` on that node"),
     ("start, stop", "see `quorate service --help` for one service, and `quorate cluster --help` for all nodes"),
-    ("resource, service add, service create", "see `quorate service --help`"),
+    ("resource", "see `quorate service --help`"),
+    ("service create", "did you mean `quorate service add`"),
+    ("service update, service rename", "did you mean `quorate service edit`"),
+    ("service delete", "did you mean `quorate service remove`"),
     ("stonith", "did you mean `quorate node fence`"),
     ("upgrade", "did you mean `quorate cluster upgrade`"),
     ("logs", "did you mean `quorate events`"),

@@ -116,7 +116,7 @@ pub fn same_lun(one: &str, other: &str) -> bool {
 }
 
 /// Do two devices share blocks, judging by their names? False negatives are possible.
-pub(super) fn overlap(one: &str, other: &str) -> bool {
+pub fn overlap(one: &str, other: &str) -> bool {
     one == other
         || lun_of(one).0 == other
         || lun_of(other).0 == one

@@ -20,6 +20,10 @@ pub fn preview(running: &Cluster, next: &Cluster, present: &Services) -> Vec<Str
             None => format!("Service {} will be removed.", old.name),
         });
     }
+    for new in next.services.iter() {
+        let Some(old) = stopped_forerunner(&new, running, next, present) else { continue };
+        lines.push(format!("Service {} stays stopped, as {} is now.", new.name, old.name));
+    }
     for (name, effect) in affected(running, next, present) {
         lines.push(format!("Service {name} {effect}."));
         lines.extend(warning(&name, next, present));
@@ -61,10 +65,21 @@ pub(crate) fn affected(
     next.services.iter().enumerate().filter_map(move |(index, new)| {
         let effect = match running.services.get(new.id()) {
             Some(old) => effect(&old, &new, index, next, present)?,
+            None if stopped_forerunner(&new, running, next, present).is_some() => return None,
             None => "will be started".into(),
         };
         Some((new.name.to_string(), effect))
     })
+}
+
+/// The stopped service that a new one continues under another name. `cluster::services::renames` has the rule.
+fn stopped_forerunner(new: &Service, running: &Cluster, next: &Cluster, present: &Services) -> Option<Service> {
+    if running.services.get(new.id()).is_some() {
+        return None;
+    }
+    let is_stopped = |old: &Service| present.named(&old.name).is_some_and(|state| !state.enabled);
+    let removed = running.services.iter().filter(|old| next.services.get(old.id()).is_none());
+    removed.filter(is_stopped).find(|old| ServiceSpec::of(new, next).shares_a_resource(&ServiceSpec::of(old, running)))
 }
 
 /// The effect on a service that both configurations have. `index` is its position in the next one.

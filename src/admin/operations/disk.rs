@@ -1,26 +1,18 @@
 //! `quorate disk add` and `quorate disk remove`.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
+use super::new_disk::{SCAN, declare, wwid_of};
 use super::session::{Options, Session, Stop};
 use crate::admin::machines::survey::{Survey, uses_of};
-use crate::admin::prepare::choices::{self, resolve};
-use crate::admin::prepare::storage::check_shared;
+use crate::admin::prepare::choices;
 use crate::admin::prepare::volumes;
 use crate::admin::prepare::wishes::Wishes;
 use crate::base::DiskSet;
-use crate::base::limits::DATA_DISKS_MAX;
 use crate::config::device::{DiskName, same_lun};
 use crate::config::service::Kind;
 use crate::config::{Cluster, Service};
 use crate::ui::disk_changes::find_disk;
-
-/// Lets the kernel find disks that were attached since its boot. A scan of an ATA or USB port could disturb its disk.
-const SCAN: &str = "for host in /sys/class/scsi_host/*; do\n\
-    grep -qsE 'ahci|ata|usb|uas' $host/proc_name || echo '- - -' >$host/scan\n\
-    done 2>/dev/null\n\
-    for file in /sys/class/nvme/*/rescan_controller; do echo 1 >$file; done 2>/dev/null\n\
-    udevadm settle --timeout 30\n";
 
 /// `quorate disk add`.
 pub fn add(options: Options<'_>, disk: Option<&str>, service: Option<&str>) -> Result<String, Stop> {
@@ -31,12 +23,10 @@ pub fn add(options: Options<'_>, disk: Option<&str>, service: Option<&str>) -> R
     }
     let device = choose(disk, &session.hosts.surveys, &session.cluster)?;
     let known = cluster.disks().find(|(_, disk)| same_lun(&disk.device, &device)).map(|(index, _)| index);
-    let name = DiskName(known.or(free_index(&cluster)).ok_or("The cluster has 64 data disks already.".to_owned())?);
-    if known.is_none() {
-        examine(&mut session, &device)?;
-        let table = json!({ "id": name.0 + 1, "device": device });
-        session.source.edit(&|tables| tables["data"].as_array_mut().into_iter().for_each(|it| it.push(table.clone())));
-    }
+    let name = match known {
+        Some(index) => DiskName(index),
+        None => declare(&mut session, &device)?,
+    };
     session.converge(Wishes::default());
     if let Some(service) = service {
         session.plan.warn(format!("A second change then adds {name} to the disks of service {service}."));
@@ -73,49 +63,6 @@ fn choose(disk: Option<&str>, machines: &[Survey], cluster: &Cluster) -> Result<
             Err(format!("The nodes share several empty disks. Name one of {}.", paths.join(", ")))
         }
     }
-}
-
-/// The `wwid:` name of the disk with this path on this machine.
-fn wwid_of(machine: &Survey, given: &str) -> Result<String, String> {
-    resolve(machine, given).or_else(|why| match std::fs::canonicalize(given) {
-        Ok(path) => resolve(machine, &path.to_string_lossy()),
-        Err(_) => Err(why),
-    })
-}
-
-/// The next id, or after the last one a free one.
-fn free_index(cluster: &Cluster) -> Option<usize> {
-    let next = cluster.disks().map(|(index, _)| index + 1).max().unwrap_or(0);
-    (next..DATA_DISKS_MAX).chain(0..next).find(|index| cluster.device(*index).is_none())
-}
-
-/// Refuses a disk that is not shared, or that somebody else uses.
-fn examine(session: &mut Session, device: &str) -> Result<(), Stop> {
-    if session.cluster.devices().any(|own| same_lun(own, device)) {
-        return Err(format!("{device} is the quorum disk. Name another disk.").into());
-    }
-    check_shared(&session.hosts.surveys, device)?;
-    let script = |machine: &Survey| {
-        let paths = machine.paths_to(device);
-        format!("quorate child has-no-keys {} || echo has-keys\n{}", paths[0], uses_of(&paths.join(" ")))
-    };
-    session.hosts.learn(&script, &mut session.plan);
-    let machines = &session.hosts.surveys;
-    for machine in machines {
-        let (name, path) = (machine.name(), machine.path(device));
-        if machine.has("use") {
-            return Err(format!("{path} of {name} is in use: {}. End that use first.", machine.one("use")).into());
-        }
-        if machine.has("has-keys") {
-            return Err(format!(
-                "{path} of {name} has reservation keys, or they cannot be read, so another cluster may be using it. If \
-                 that cluster is gone for good, run `quorate pr register {path} --key 1 --force` and `quorate pr clear \
-                 {path} --key 1 --force` there."
-            )
-            .into());
-        }
-    }
-    Ok(())
 }
 
 /// A service without the key `disks` may use all of them.

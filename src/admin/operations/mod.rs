@@ -12,11 +12,15 @@ pub(crate) mod forget;
 pub(crate) mod fs_check;
 pub(crate) mod fs_create;
 pub(crate) mod fs_grow;
+mod new_disk;
 pub(crate) mod node;
 pub mod plan;
 pub(crate) mod quiesce;
 pub(crate) mod restart;
 pub(crate) mod secret;
+pub(crate) mod service;
+mod service_files;
+pub(crate) mod service_storage;
 pub(crate) mod session;
 pub(crate) mod setup;
 #[cfg(test)]

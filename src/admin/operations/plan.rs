@@ -268,13 +268,12 @@ impl Planner<'_> {
         }
     }
 
-    /// LVM looks only at the disks in its devices file, or in its hints, and another machine has made this group.
     fn show_group(&self, plan: &mut Plan) {
         let Choices { group: Some(group), gfs2: None, .. } = self.storage.choices else { return };
         let data = &self.cluster.data[0].device;
         plan.on_each(self.machines, &format!("Show {group} to LVM"), Action::Run, &|machine| {
-            let add = format!("[ ! -e /etc/lvm/devices/system.devices ] || lvmdevices --adddev {}", machine.path(data));
-            (machine.config.is_empty() && !machine.disk(data).is_empty()).then(|| add + "\npvscan --cache")
+            let is_due = machine.config.is_empty() && !machine.disk(data).is_empty();
+            is_due.then(|| volumes::show_disk(&machine.path(data)))
         });
     }
 

@@ -297,21 +297,10 @@ impl Storage<'_> {
                     self.title(device)
                 ));
             }
-            let (kind, mib_min) = if self.choices.is_xfs { ("xfs", 344) } else { ("ext4", 16) };
-            self.check_writable(device, volume, mib_min * MIB)?;
-            let (text, command) = match &self.choices.group {
-                Some(group) => (format!("volume group {group} with {kind}"), self.make_group(group, kind, &path)?),
-                None if self.choices.is_xfs => ("an XFS file system".into(), format!("mkfs.xfs -q {path}")),
-                None => ("an ext4 file system".into(), format!("mkfs.ext4 -q -O mmp {path}")),
-            };
-            if self.choices.group.is_none() && !plan.is_refused() {
-                let (guard, cost) = match self.choices.is_xfs {
-                    true => ("nothing", ""),
-                    false => ("only ext4's mmp", " It delays a failover by 22 s."),
-                };
-                plan.warn(format!("Without LVM {guard} keeps root from mounting {path} on a second node.{cost}"));
-            }
-            plan.on(0, &format!("Make {text} on {title}"), Action::Format(Format::Service), command);
+            let Choices { group, is_xfs, .. } = self.choices;
+            self.check_writable(device, volume, service_bytes_min(*is_xfs))?;
+            let (text, command) = make_for_service(self.machines, device, group.as_deref(), *is_xfs, plan)?;
+            plan.on(0, &text, Action::Format(Format::Service), command);
         }
         Ok(())
     }
@@ -324,23 +313,50 @@ impl Storage<'_> {
             None => ["ext3", "ext4", "xfs"].contains(&volume.kind),
         }
     }
+}
 
-    /// The group gets its name last, so that no later run takes half of it for the whole. A tenth stays free for
-    /// snapshots.
-    fn make_group(&self, group: &str, kind: &str, path: &str) -> Result<String, String> {
-        if let Some(names) = names(self.machines, &|machine| machine.has(&format!("group {group}"))) {
-            return Err(format!("There is a volume group {group} on {names} already. Give the service another name."));
-        }
-        if let Some(names) = names(self.machines, &|machine| machine.has("old-lvm")) {
-            return Err(format!("LVM on {names} is older than 2.03.12. Upgrade it, or use --no-lvm."));
-        }
-        let group = quote(group);
-        Ok(format!(
-            "vgcreate --setautoactivation n {group}.new {path}\ntrap 'vgchange -an {group}.new' EXIT\n\
-             lvcreate -y -n data -l 90%VG {group}.new\nmkfs.{kind} -q /dev/{group}.new/data; udevadm settle\n\
-             trap - EXIT; vgchange -an {group}.new; vgrename {group}.new {group}"
-        ))
+/// The size of the smallest device for the file system of a service.
+pub(crate) fn service_bytes_min(is_xfs: bool) -> u64 {
+    MIB * if is_xfs { 344 } else { 16 }
+}
+
+/// The text and the command of the step in which the first machine overwrites a device for a service.
+pub(crate) fn make_for_service(
+    machines: &[Survey],
+    device: &str,
+    group: Option<&str>,
+    is_xfs: bool,
+    plan: &mut Plan,
+) -> Result<(String, String), String> {
+    let (path, kind) = (machines[0].path(device), if is_xfs { "xfs" } else { "ext4" });
+    let (text, command) = match group {
+        Some(group) => (format!("volume group {group} with {kind}"), make_group(machines, group, kind, &path)?),
+        None if is_xfs => ("an XFS file system".into(), format!("mkfs.xfs -q {path}")),
+        None => ("an ext4 file system".into(), format!("mkfs.ext4 -q -O mmp {path}")),
+    };
+    if group.is_none() && !plan.is_refused() {
+        let (guard, cost) =
+            if is_xfs { ("nothing", "") } else { ("only ext4's mmp", " It delays a failover by 22 s.") };
+        plan.warn(format!("Without LVM {guard} keeps root from mounting {path} on a second node.{cost}"));
     }
+    Ok((format!("Make {text} on {}", machines[0].title(device)), command))
+}
+
+/// The group gets its name last, so that no later run takes half of it for the whole. A tenth stays free for
+/// snapshots.
+fn make_group(machines: &[Survey], group: &str, kind: &str, path: &str) -> Result<String, String> {
+    if let Some(names) = names(machines, &|machine| machine.has(&format!("group {group}"))) {
+        return Err(format!("There is a volume group {group} on {names} already. Give the service another name."));
+    }
+    if let Some(names) = names(machines, &|machine| machine.has("old-lvm")) {
+        return Err(format!("LVM on {names} is older than 2.03.12. Upgrade it, or use --no-lvm."));
+    }
+    let group = quote(group);
+    Ok(format!(
+        "vgcreate --setautoactivation n {group}.new {path}\ntrap 'vgchange -an {group}.new' EXIT\n\
+         lvcreate -y -n data -l 90%VG {group}.new\nmkfs.{kind} -q /dev/{group}.new/data; udevadm settle\n\
+         trap - EXIT; vgchange -an {group}.new; vgrename {group}.new {group}"
+    ))
 }
 
 /// Checks that every machine sees a disk once, with the same size and contents.

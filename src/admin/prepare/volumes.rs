@@ -188,18 +188,18 @@ impl Volumes<'_> {
         Ok(free_bytes)
     }
 
+    /// Whether the reservation of a data disk covers the disk or partition with this path on the first machine.
+    pub fn covers(&self, data: &str, path: &str) -> bool {
+        // A reservation covers the whole disk. A name that no survey can follow is left to the agent.
+        let (own, unit) = (&self.machines[0], lun_of(data).0);
+        let mut partitions = (1..=PARTITIONS_MAX).map(|number| format!("{unit}-part{number}"));
+        !is_portable(data) || own.path(unit) == path || partitions.any(|it| own.path(&it) == path)
+    }
+
     /// An evicted node could still write to any other disk.
-    fn check_fenced(&self, group: &str) -> Result<(), String> {
+    pub fn check_fenced(&self, group: &str) -> Result<(), String> {
         let own = &self.machines[0];
-        let is_data = |path: &str| {
-            // A reservation covers the whole disk. A name that no survey can follow is left to the agent.
-            let covers = |device: &str| {
-                let unit = lun_of(device).0;
-                let mut partitions = (1..=PARTITIONS_MAX).map(|number| format!("{unit}-part{number}"));
-                !is_portable(device) || own.path(unit) == path || partitions.any(|it| own.path(&it) == path)
-            };
-            self.cluster.data.iter().any(|data| covers(&data.device))
-        };
+        let is_data = |path: &str| self.cluster.data.iter().any(|data| self.covers(&data.device, path));
         match own.all(&format!("group {group}")).into_iter().find(|path| !is_data(path)) {
             Some(path) => {
                 Err(format!("{path} of the group {group} is not a data disk. Run `quorate disk add {path}`."))
@@ -335,15 +335,27 @@ pub(crate) fn quote_field(field: &str) -> String {
 }
 
 /// A command that fails unless fencing covers the device, nothing uses it, and it has no signature.
-fn expect_blank(path: &str) -> String {
+pub(crate) fn expect_blank(path: &str) -> String {
     format!(
         "udevadm settle\nquorate child on-data-disks {path} || {{ echo '{path} is not on a data disk.'; exit 1; }}\n\
-         uses=$(sh -c {})\n[ -z \"$uses\" ] || {{ echo \"{path} is in use: ${{uses#use }}\"; exit 1; }}\n\
-         dd if={path} iflag=nocache count=0 status=none\n\
+         {}dd if={path} iflag=nocache count=0 status=none\n\
          {{ blkid -p --no-part-details {path} || [ $? != 2 ]; }} && {{ echo '{path} is not blank.'; exit 1; }}\n\
          dd if={path} iflag=direct bs=4k count=1 status=none | cmp -n 4096 - /dev/zero\n",
+        expect_unused(path)
+    )
+}
+
+/// A command that fails if anything uses the device.
+pub(crate) fn expect_unused(path: &str) -> String {
+    format!(
+        "uses=$(sh -c {})\n[ -z \"$uses\" ] || {{ echo \"{path} is in use: ${{uses#use }}\"; exit 1; }}\n",
         quote(&uses_of(path))
     )
+}
+
+/// LVM looks only at the disks in its devices file, or in its hints, and another machine has made a group on this one.
+pub(crate) fn show_disk(path: &str) -> String {
+    format!("[ ! -e /etc/lvm/devices/system.devices ] || lvmdevices --adddev {path}\npvscan --cache")
 }
 
 /// The name also ends the label of the file system, which has 63 bytes with that of the cluster.

@@ -10,18 +10,28 @@ pub const ORIGIN: &str = "#";
 
 /// Gives the text these tables, if any are given. Returns the new text and its tables. Fails if the text is not TOML.
 pub fn edit(text: &str, tables: Option<&Map<String, Json>>) -> Result<(String, Json), String> {
-    let mut document = text.parse::<DocumentMut>().map_err(|error| {
-        // The parser's own message quotes the line, which may hold a key.
-        let line = 1 + error.span().map_or(0, |span| text.bytes().take(span.start).filter(|c| *c == b'\n').count());
-        format!("line {line}: {}", error.message())
-    })?;
+    let mut document = parse(text)?;
     if let Some(tables) = tables {
         let mut orphans = Vec::new();
         merge(&mut document, tables, &mut orphans);
-        sort_short(&mut orphans, |orphan| std::cmp::Reverse(orphan.position));
-        orphans.into_iter().for_each(|orphan| adopt(&mut document, orphan));
+        adopt_all(&mut document, orphans);
     }
     Ok((document.to_string(), table_json(&document)))
+}
+
+pub(super) fn parse(text: &str) -> Result<DocumentMut, String> {
+    text.parse::<DocumentMut>().map_err(|error| {
+        // The parser's own message quotes the line, which may hold a key.
+        let line = 1 + error.span().map_or(0, |span| text.bytes().take(span.start).filter(|c| *c == b'\n').count());
+        format!("line {line}: {}", error.message())
+    })
+}
+
+/// Gives the document back the comment lines of a table that was taken out of it.
+pub(super) fn keep_comments(document: &mut DocumentMut, gone: Table) {
+    let mut orphans = Vec::new();
+    remove(gone, &mut orphans);
+    adopt_all(document, orphans);
 }
 
 /// Sets a key in the table of this name. In a list, `choose` selects the table. Without one, nothing changes.
@@ -136,6 +146,11 @@ fn merge_list(list: &mut ArrayOfTables, wanted: &[Json], orphans: &mut Vec<Orpha
 fn remove(mut table: Table, orphans: &mut Vec<Orphan>) {
     orphans.push(Orphan { position: table.position().unwrap_or(0), lines: comments(table.decor().prefix()).into() });
     merge(&mut table, &Map::new(), orphans);
+}
+
+fn adopt_all(document: &mut DocumentMut, mut orphans: Vec<Orphan>) {
+    sort_short(&mut orphans, |orphan| std::cmp::Reverse(orphan.position));
+    orphans.into_iter().for_each(|orphan| adopt(document, orphan));
 }
 
 /// Puts the comments above the next table of the text, or else at its end.

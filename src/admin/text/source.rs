@@ -41,6 +41,11 @@ impl Source {
         self.put(old, below, &(start + value));
     }
 
+    pub(crate) fn remove_note(&mut self, key: &str) {
+        let start = format!("# setup: {key} = ");
+        self.0 = self.0.split_inclusive('\n').filter(|line| !line.starts_with(&start)).collect();
+    }
+
     /// Sets a key of a table. Without that table nothing changes.
     pub(crate) fn set(&mut self, table: &str, key: &str, number: u32) {
         self.0 = set_value(&self.0, table, |_| true, key, number.into());

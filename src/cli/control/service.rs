@@ -8,6 +8,7 @@ use crate::admin::run::working_directory;
 use crate::admin::wait::{DONE_WITHIN_S, Wait};
 use crate::api::{Client, Exit, Failure, Reply};
 use crate::base::directives::Verb;
+use crate::cli::operations::service::{AddService, EditService, RemoveService};
 use crate::cli::term::{confirm, finish, print_text};
 use crate::ui::query::SocketQuery;
 use crate::ui::request::{Request, ServiceCommand};
@@ -49,8 +50,7 @@ macro_rules! request {
     };
 }
 
-/// List, start, stop, restart, move, freeze, thaw or repair services. To add one, add a `[[service]]` section to
-/// /etc/quorate/cluster.toml, as `man quorate.toml` describes, and run `quorate setup`. Each command works on any
+/// List, add, edit, remove, start, stop, restart, move, freeze, thaw or repair services. Each command works on any
 /// member, asks first if clients may be interrupted, and returns when it is done. Exit code 1: refused, failed or
 /// stuck; 7: timed out, but the request stands.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -64,6 +64,9 @@ pub struct ServiceCommandLine {
 #[argh(subcommand)]
 enum Subcommand {
     List(ServicesCommand),
+    Add(AddService),
+    Edit(EditService),
+    Remove(RemoveService),
     Start(Start),
     Stop(Stop),
     Restart(Restart),
@@ -79,6 +82,9 @@ impl ServiceCommandLine {
     pub fn run(&self) -> Exit {
         match &self.action {
             Subcommand::List(command) => command.run(),
+            Subcommand::Add(command) => command.run(),
+            Subcommand::Edit(command) => command.run(),
+            Subcommand::Remove(command) => command.run(),
             Subcommand::Start(command) => command.run(),
             Subcommand::Stop(command) => command.run(),
             Subcommand::Restart(command) => command.run(),

@@ -35,4 +35,5 @@ pub mod cluster;
 pub mod disk;
 pub mod fs;
 pub mod node;
+pub mod service;
 mod size;

@@ -6,7 +6,7 @@ mod changes;
 mod endpoints;
 mod guards;
 mod io_errors;
-mod mounts;
+pub mod mounts;
 mod rig;
 mod scripts;
 mod stops;
