@@ -28,6 +28,7 @@ mod program;
 pub mod required;
 mod script;
 pub mod task;
+mod trigger;
 pub mod unit;
 mod users;
 

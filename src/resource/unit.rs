@@ -1,10 +1,7 @@
 //! A systemd unit. A drop-in lets it start only while a file exists that the owner of its service creates (rule V4).
 
-mod jobs;
-
-pub use jobs::trigger_of;
-
 use std::fmt::Write;
+use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::{fs, io};
 
@@ -12,6 +9,8 @@ use rustix::time::{ClockId, clock_gettime};
 
 use super::cgroup::Cgroup;
 use super::context::{Context, Resource};
+use super::trigger::namesake;
+pub use super::trigger::trigger_of;
 use super::{packages, program};
 use crate::base::service::{Fault, Operation, Outcome};
 use crate::config::service::Kind;
@@ -103,7 +102,7 @@ pub(super) fn what_is_mounted_by(unit: &str) -> Option<(String, String)> {
 /// with `noauto` are pulled in by `RequiresMountsFor=`, before the assertion of the daemon's own unit is tested.
 pub fn guarded_by(kind: &Kind) -> Vec<String> {
     let directory = match kind {
-        Kind::Unit(name) => return [name.to_string()].into_iter().chain(jobs::namesake(name)).collect(),
+        Kind::Unit(name) => return [name.to_string()].into_iter().chain(namesake(name)).collect(),
         Kind::Mount { directory, .. } => Some(directory.as_str()),
         _ => kind.file_system_parameter("directory"),
     };
@@ -150,6 +149,11 @@ impl Properties {
         self.get("RemainAfterExit") == "yes"
             && !matches!(self.get("Type"), "forking" | "notify" | "dbus")
             && clock_gettime(ClockId::Monotonic).tv_sec < active_s + PREPARATION_S
+    }
+
+    /// False for a daemon, and for a unit that stays active by itself.
+    fn may_be_a_job(&self) -> bool {
+        matches!(self.get("Type"), "oneshot" | "simple" | "exec" | "idle") && self.get("RemainAfterExit") != "yes"
     }
 
     fn has_listener(&self) -> bool {
@@ -416,6 +420,51 @@ impl Unit<'_> {
             next += 1;
         }
         Ok(())
+    }
+}
+
+/// A job is a unit that a trigger starts now and then, and that ends by itself. It may run wherever its trigger runs,
+/// is stopped with that, and need not be active.
+impl Unit<'_> {
+    /// The job, if this is a timer or path unit that has one.
+    fn job(&self, cx: &Context<'_>) -> Result<Option<String>, Fault> {
+        if namesake(self.0).is_none() {
+            return Ok(None);
+        }
+        let shown = Properties(self.systemctl("show", "--property=Triggers", cx)?);
+        let Some(name) = shown.units("Triggers").next() else { return Ok(None) };
+        Ok(Unit(&name).show(cx)?.may_be_a_job().then_some(name))
+    }
+
+    /// True if this is the job of another resource of its service.
+    fn is_job(&self, cx: &Context<'_>) -> Result<bool, Fault> {
+        if !cx.memory().is_job && self.0.ends_with(".service") {
+            for trigger in &cx.task.triggers {
+                if Unit(trigger).job(cx)?.as_deref() == Some(self.0) {
+                    cx.remember(|memory| memory.is_job = true);
+                }
+            }
+        }
+        Ok(cx.memory().is_job)
+    }
+
+    /// Lets a job start that is a resource itself.
+    fn permit_as_job(&self) -> io::Result<()> {
+        if Path::new(&self.own_file()).exists() { Ok(()) } else { self.permit() }
+    }
+
+    /// Lets the namesake of this trigger start. Its file is a link, so it is gone when the trigger's is.
+    fn permit_namesake(&self) -> io::Result<()> {
+        let Some(job) = namesake(self.0) else { return Ok(()) };
+        match symlink(self.0, Unit(&job).own_file()) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+            linked => linked,
+        }
+    }
+
+    /// True after `permit_namesake`. The job's own stop leaves that alone, since its trigger may go on without it.
+    fn is_permitted_by_trigger(&self) -> bool {
+        Path::new(&self.own_file()).is_symlink()
     }
 }
 
