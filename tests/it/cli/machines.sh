@@ -41,6 +41,8 @@ for n in $(seq "$2"); do
 	ip netns exec n$n cat /sys/class/net/eth0/address >n$n-card/address
 	cp -a /etc/alternatives /etc/ld.so.cache /etc/mke2fs.conf n$n
 	seq "$2" | sed 's/.*/10.0.0.& n&/' >n$n/hosts
+	# A question to a name server would wait for the router.
+	echo 'hosts: files' >n$n/nsswitch.conf
 	echo PRETTY_NAME=Debian >n$n/os-release
 done
 
