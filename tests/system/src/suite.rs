@@ -17,6 +17,7 @@ const WITHOUT_VMS: &[(&str, Tier, Test)] = &[
     ("local::acceptance", Always, local::acceptance),
     ("local::apply", Always, local::apply::run),
     ("local::play", Always, local::play::run),
+    ("local::rivals", Subject, local::rivals::run),
     ("local::split-short", Always, || local::splits(3)),
     ("local::split", Subject, || local::splits(10)),
     ("local::releases", Subject, local::releases::run),

@@ -59,7 +59,7 @@ pub const SUBJECTS: &[Subject] = &[
         name: "reconfiguration",
         paths: "src/config/change src/agent/config/ src/agent/storage/ src/cli/config/ src/admin/change/ \
                 src/admin/text/ src/admin/run/rolling tests/system/src/vm/new_disk",
-        tests: "vm::growth vm::new-disk",
+        tests: "local::rivals vm::growth vm::new-disk",
     },
     Subject {
         name: "health",

@@ -3,6 +3,7 @@
 pub mod apply;
 pub mod play;
 pub mod releases;
+pub mod rivals;
 mod stage;
 
 #[cfg(test)]
