@@ -175,6 +175,8 @@ impl Coverage {
         all.extend(worlds.filter(|name| !self.worlds.contains(name)).map(String::from));
         all.extend(verbs.filter(|verb| !services.contains_key(verb)));
         all.extend(OF_SERVICES.into_iter().filter(|name| !services.contains_key(*name)).map(String::from));
+        let changes = ["rival changes", "take-backs"];
+        all.extend(changes.into_iter().filter(|name| !services.contains_key(*name)).map(String::from));
         all.extend((self.counters.blockers == 0).then(|| "a fence for a stalled disk".into()));
         all
     }

@@ -51,6 +51,7 @@ mod stalls;
 mod strangers;
 mod strays;
 mod taints;
+mod take_backs;
 
 use arbitration::*;
 use commands::*;
@@ -90,6 +91,7 @@ use stalls::*;
 use strangers::*;
 use strays::*;
 use taints::*;
+use take_backs::*;
 
 /// A directed scenario.
 pub struct Scenario {

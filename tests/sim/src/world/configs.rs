@@ -2,20 +2,26 @@
 //! key. Machines boot from images with an older configuration, unless an operator makes a new one.
 //!
 //! This module also plays the part of the agents: a node that hears of a configuration it lacks receives it a moment
-//! later.
+//! later. Two operators may make a change at once, and `probations` has the changes that agents take back.
+
+mod probations;
+
+use std::collections::BTreeMap;
 
 use quorate::base::limits::NODES_MAX;
 use quorate::base::{ConfigStamp, Key, NodeSet};
 use quorate::cluster::Settings;
+use quorate::cluster::services::Setback;
 use quorate::cluster::status::Waiting;
 use quorate::wire::{Keys, Message, Opened};
 
+use self::probations::Trial;
 use super::machine::{Input, Power};
 use super::{Due, World, node_id};
 use crate::queue::{MS, Micros, S};
 use crate::rng::Rng;
 
-/// All configurations in their order; the first is that of the first images.
+/// All configurations in the order in which they were made; the first is that of the first images.
 #[derive(Debug, Clone)]
 pub(super) struct Configs {
     known: Vec<Known>,
@@ -25,6 +31,14 @@ pub(super) struct Configs {
     /// For each machine, when the configuration that it last requested from a peer arrives. An agent requests one at a
     /// time.
     asked_until: Vec<Micros>,
+    /// For rivals and typos.
+    rivals_rng: Rng,
+    trials: Vec<Trial>,
+    /// By `ResourceSpec::settings_digest`: until when it keeps its resource from starting.
+    typos: BTreeMap<u32, Micros>,
+    /// A `Due::Probations` is in the queue.
+    is_polling: bool,
+    setbacks: Vec<Setback>,
 }
 
 /// A configuration. `key_check` is the number of its key; the images have key 0.
@@ -49,15 +63,30 @@ impl Configs {
     pub fn new(images: &Settings, seed: u64) -> Configs {
         let known = vec![Known::new(images.clone(), None)];
         let rng = Rng::new(seed ^ 0x5157_4f52_4d00_0058);
-        Configs { known, images: vec![0; NODES_MAX], rng, asked_until: vec![0; NODES_MAX] }
+        Configs {
+            known,
+            images: vec![0; NODES_MAX],
+            rng,
+            asked_until: vec![0; NODES_MAX],
+            rivals_rng: Rng::new(seed ^ 0x5157_4f52_4d00_0107),
+            trials: Vec::new(),
+            typos: BTreeMap::new(),
+            is_polling: false,
+            setbacks: Vec::new(),
+        }
     }
 
     fn number(&self, config: ConfigStamp) -> Option<usize> {
         self.known.iter().position(|known| known.stamp == config)
     }
 
+    /// The number of the newest one with the highest version. A take-back may be made after a later change.
+    fn last_number(&self) -> usize {
+        (0..self.known.len()).max_by_key(|number| self.known[*number].stamp.version).expect("the images'")
+    }
+
     fn last(&self) -> &Known {
-        self.known.last().expect("the images'")
+        &self.known[self.last_number()]
     }
 }
 
@@ -75,6 +104,9 @@ impl World {
         }
         let next = self.now + self.configs.rng.magnitude(S, 30 * S);
         self.queue.push(next, Due::Apply);
+        if self.awaits_verdict() {
+            return;
+        }
         self.maybe_make_image();
         let Known { mut settings, mut previous, .. } = self.configs.last().clone();
         settings.config_version += 1;
@@ -90,10 +122,35 @@ impl World {
         }
         self.change(&mut settings);
         self.change_services(&mut settings);
+        self.maybe_make_typo(&mut settings);
         self.change_disks(&mut settings);
-        self.publish(settings, previous);
+        let number = self.publish(settings, previous);
         let node = self.configs.rng.below(self.machines.len() as u64) as usize;
-        self.hand_over(node, self.configs.known.len() - 1, 0);
+        self.propose_configuration(node_id(node), number);
+        self.maybe_apply_rival();
+    }
+
+    /// Another operator applies nearly the same change, and at nearly the same time.
+    fn maybe_apply_rival(&mut self) {
+        let rng = &mut self.configs.rivals_rng;
+        if rng.below(4) != 0 {
+            return;
+        }
+        let (node, after) = (rng.below(self.machines.len() as u64) as usize, rng.magnitude(MS, S));
+        let (first_ms, steps) = (self.settings.timing.max_pause_ms, rng.between(1, 3) as u32);
+        let number = self.make_rival(|settings| {
+            let pause_ms = &mut settings.timing.max_pause_ms;
+            *pause_ms = first_ms + (*pause_ms - first_ms + 200 * steps) % 800;
+        });
+        *self.counters.services.entry("rival changes".into()).or_default() += 1;
+        self.hand_over(node, number, after);
+    }
+
+    /// Adds a configuration with the version of the last one. Returns its number.
+    pub fn make_rival(&mut self, change: impl FnOnce(&mut Settings)) -> usize {
+        let Known { mut settings, previous, .. } = self.configs.last().clone();
+        change(&mut settings);
+        self.publish(settings, previous)
     }
 
     /// An operator makes a new image on one machine, from the configuration that runs there.
@@ -122,7 +179,7 @@ impl World {
     /// Without a qdisk, a node that boots with outdated votes may have quorum on the wrong side of a split
     /// (docs/reference/limits.md). Operators give such machines a new image.
     pub(super) fn renew_outdated_images(&mut self) {
-        let last = self.configs.known.len() - 1;
+        let last = self.configs.last_number();
         for node in 0..self.machines.len() {
             if !self.options.qdisk && self.image_of(node).0.votes != self.configs.last().settings.votes {
                 self.make_image(node_id(node), last);
@@ -167,7 +224,8 @@ impl World {
         }
     }
 
-    fn publish(&mut self, settings: Settings, previous: Option<u32>) {
+    /// Returns its number.
+    fn publish(&mut self, settings: Settings, previous: Option<u32>) -> usize {
         let (config, machines) = (settings.stamp(), self.machines.len());
         self.log(|| {
             let (votes, key) = (&settings.votes[..machines], settings.key_check);
@@ -179,6 +237,7 @@ impl World {
         });
         self.checker.configs.insert((config.version, config.digest), settings.clone());
         self.configs.known.push(Known::new(settings, previous));
+        self.configs.known.len() - 1
     }
 
     /// Adds a configuration in a directed test. With another key, it names the previous one. Returns its number.
@@ -188,8 +247,7 @@ impl World {
         settings.config_version += 1;
         change(&mut settings);
         let previous = if settings.key_check == key { previous } else { Some(key) };
-        self.publish(settings, previous);
-        self.configs.known.len() - 1
+        self.publish(settings, previous)
     }
 
     /// An operator or a peer gives this configuration to a node.
@@ -272,10 +330,24 @@ impl World {
         if let Some(wire) = &mut self.machines[node].wire {
             wire.follow(nodes, config, own, previous);
         }
+        self.check_succession(node);
         // A node that catches up takes configurations that are no longer in force.
-        if (0..self.machines.len()).all(|other| self.config_number(other) <= Some(number)) {
+        if (0..self.machines.len()).all(|other| self.config_of(other) <= Some(config.version)) {
             self.detach_removed_disks(nodes, self.configs.known[number].settings.data_disks.indices());
             self.switch_off_unfenced_writers(nodes);
+        }
+    }
+
+    /// I1: within one history, a change that has lost against another one of its version never becomes active.
+    fn check_succession(&mut self, node: usize) {
+        let Some((view, _)) = self.machines[node].node.as_ref().and_then(|core| core.followed()) else { return };
+        let config = view.config;
+        let mut earlier =
+            self.checker.ancestors(view.id).filter(|known| known.active.is_some()).map(|it| it.view.config);
+        let winner = earlier.find(|earlier| earlier.version >= config.version && *earlier != config);
+        drop(earlier);
+        if let Some(winner) = winner {
+            self.checker.fail("I1", self.now, format!("n{} takes configuration {config} after {winner}", node + 1));
         }
     }
 
@@ -298,6 +370,9 @@ impl World {
         if !self.options.applies {
             return;
         }
+        // Operators force this change, and it ends all probations.
+        self.configs.trials.clear();
+        self.configs.typos.clear();
         let Known { settings: last, previous, .. } = self.configs.last();
         let (config_version, key_check, previous) = (last.config_version + 1, last.key_check, *previous);
         let settings = Settings { config_version, key_check, data_disks: self.final_disks(), ..self.settings.clone() };
@@ -320,7 +395,7 @@ impl World {
             if let Some(wanted) = core.wanted_config().and_then(|wanted| self.configs.number(wanted)) {
                 self.hand_over(node, wanted, 0);
             }
-            self.hand_over(node, self.configs.known.len() - 1, 0);
+            self.hand_over(node, self.configs.last_number(), 0);
             self.replace_later_image(node);
         }
     }

@@ -82,6 +82,8 @@ pub(super) enum Due {
     Nemesis,
     /// An operator applies another configuration.
     Apply,
+    /// Agents judge the changes that they were given.
+    Probations,
     /// Operators give each node the configuration that it lacks.
     Settle,
     /// A configuration reaches an agent.
@@ -166,6 +168,7 @@ impl World {
             Due::ServicesTick => self.tick_services(),
             Due::Incident => self.inject_incident(),
             Due::Apply => self.apply_next_config(),
+            Due::Probations => self.poll_probations(),
             Due::Settle => self.poll_configs(),
             Due::Config { node, boot, number } => self.receive_config(node, boot, number),
             // After the end of all faults everything is healed already, and the qdisk must not be formatted again.

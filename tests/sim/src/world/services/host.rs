@@ -380,6 +380,10 @@ impl World {
         let is_daemon = is_daemon(job.resource);
         let is_claimed = self.machines[node].host.devices.is_claimed(job.resource);
         let is_forgotten = || is_daemon && self.supervised(node, job).is_some_and(|it| it.is_forgotten);
+        let has_typo = || {
+            let spec = self.spec_of(node, job);
+            resources_of(spec).zip(&spec.resources).any(|(number, it)| number == job.resource && self.has_typo(it))
+        };
         let is_fresh = self.now < self.machines[node].host.up_at + MOUNT_UNDER_WAY;
         let fault = match job.operation {
             // Operators forget only a daemon that has ended.
@@ -387,6 +391,7 @@ impl World {
             Start if is_daemon && self.machines[node].host.reboot_by.is_some() => Fault::Shutdown,
             Start if has(Defect::NeedsRepair) => return None,
             operation if has(Defect::Hangs(operation)) => return None,
+            Start if has_typo() => Fault::Misconfigured,
             operation if has(Defect::Fails(operation)) => Fault::Exit(1),
             _ if has(Defect::Broken) => Fault::Exit(127),
             Probe if is_required(job.resource) && has(Defect::NotMounted) && is_fresh => Fault::MountUnderWay,
