@@ -57,10 +57,10 @@ fn exists(file: &str, text: &str) -> bool {
         // These are the values of an option.
         ["reset" | "exit"] if file == "src/ui/options.rs" => true,
         ["quorate", ..] => shell_knows(&args[1..]),
-        [first, ..] if !of_agent => usage::of(first).is_none() || args.contains(&"=") || shell_knows(&args),
-        [first, ..] if first.starts_with('-') || NO_COMMANDS.split(' ').any(|word| word == first) => true,
         // A shell has these from the operating system.
         ["reboot" | "poweroff" | "shell", ..] => console_knows(&args),
+        [first, ..] if !of_agent => usage::of(first).is_none() || args.contains(&"=") || shell_knows(&args),
+        [first, ..] if first.starts_with('-') || NO_COMMANDS.split(' ').any(|word| word == first) => true,
         _ => console_knows(&args) && (CONSOLE_FILES.iter().any(|start| file.starts_with(start)) || shell_knows(&args)),
     }
 }
