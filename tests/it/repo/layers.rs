@@ -20,7 +20,10 @@ const ARROWS: [(&str, &[&str]); 16] = [
     ("api", &["drv"]),
     ("ui", &["api", "base", "disk", "scsi", "config", "cluster", "health", "heuristics", "drv"]),
     ("resource", &["base", "config", "drv"]),
-    ("admin", &["api", "base", "disk", "scsi", "config", "cluster", "health", "heuristics", "drv", "ui", "resource"]),
+    (
+        "admin",
+        &["api", "base", "disk", "scsi", "config", "cluster", "health", "heuristics", "trial", "drv", "ui", "resource"],
+    ),
     (
         "cli",
         &[
@@ -136,6 +139,20 @@ fn imported<'a>(modules: &'a [String], importer: &'a str, path: &str) -> &'a str
     modules.iter().filter(holds).max_by_key(|module| module.len()).map_or(importer, String::as_str)
 }
 
+/// The module that defines what `path` names, behind the re-exports of a `mod.rs`.
+fn defining<'a>(modules: &'a [String], codes: &[&str], importer: &'a str, path: &str) -> &'a str {
+    let module = imported(modules, importer, path);
+    let name = path.rsplit("::").next();
+    let at = modules.iter().position(|other| other == module).unwrap();
+    let exports: String = codes[at].split_inclusive(';').filter(|statement| is_export(statement)).collect();
+    let export = imports(&exports).into_iter().find(|export| export.rsplit("::").next() == name);
+    export.map_or(module, |export| imported(modules, module, &export))
+}
+
+fn is_export(statement: &str) -> bool {
+    statement.lines().any(|line| line.starts_with("pub") && line.contains(" use "))
+}
+
 /// Follows the imports of a module, and panics if they lead back to a module on the way.
 fn follow<'a>(
     imports: &BTreeMap<&'a str, Vec<&'a str>>,
@@ -174,17 +191,26 @@ fn no_file_imports_itself_through_others() {
 fn check_imports(files: Vec<(String, String)>) -> usize {
     let module = |path: &str| path.trim_end_matches(".rs").trim_end_matches("/mod").replace('/', "::");
     let modules: Vec<String> = files.iter().map(|(path, _)| module(path)).collect();
+    let codes: Vec<&str> = files.iter().map(|(_, code)| code.as_str()).collect();
     let mut all = BTreeMap::new();
     for (importer, (path, code)) in modules.iter().zip(&files) {
         // A `mod.rs` declares the files in its directory, which may use what it declares.
         let presents = |module: &str| path.ends_with("/mod.rs") && module.starts_with(&format!("{importer}::"));
-        let mut of: Vec<&str> = imports(code).iter().map(|path| imported(&modules, importer, path)).collect();
+        let ends = |path: &String| [imported(&modules, importer, path), defining(&modules, &codes, importer, path)];
+        let mut of: Vec<&str> = imports(code).iter().flat_map(ends).collect();
         of.retain(|module| module != importer && !presents(module));
         all.insert(importer.as_str(), of);
     }
     let mut done = BTreeSet::new();
     modules.iter().for_each(|module| follow(&all, module, &mut Vec::new(), &mut done));
     all.values().flatten().count()
+}
+
+#[test]
+#[should_panic(expected = "an import cycle: a::inner -> b -> a::inner")]
+fn a_cycle_through_a_re_export_is_seen() {
+    let files = [("a/inner.rs", "use crate::b::B;"), ("a/mod.rs", "pub use inner::A;"), ("b.rs", "use crate::a::A;")];
+    check_imports(files.map(|(path, code)| (path.into(), code.into())).into());
 }
 
 /// The parts of `admin`. Each may name only those before it.
