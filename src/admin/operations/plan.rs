@@ -2,7 +2,7 @@
 //! that its result is missing, so a second run continues the first.
 
 use crate::admin::change::draft::Draft;
-use crate::admin::change::plan::Change;
+use crate::admin::change::plan::{Change, SAVE};
 use crate::admin::machines::step::{Action, Format, Plan};
 use crate::admin::machines::survey::{Survey, names, node_of};
 use crate::admin::prepare::checks::{self, VERSION, has_other_key};
@@ -105,10 +105,6 @@ fn amended(options: &Wishes, machines: &[Survey], draft: &Draft, plan: &mut Plan
 fn lacks_fstab_line(choices: &Choices, machine: &Survey) -> bool {
     choices.gfs2.as_ref().is_some_and(|directory| machine.about("fstab", directory).is_empty())
 }
-
-/// Writes the file from standard input.
-const SAVE: &str =
-    "cd /etc/quorate; (umask 077; cat >cluster.new)\nsync cluster.new; mv -b cluster.new cluster.toml; sync .";
 
 /// Tells whether a machine needs something.
 type Needs<'a> = &'a dyn Fn(&Survey) -> bool;

@@ -7,6 +7,7 @@ use std::fs;
 use std::path::Path;
 
 use super::session::{Options, Session, Stop};
+use crate::admin::change::plan::REFRESH;
 use crate::admin::machines::step::{Action, Plan};
 use crate::admin::machines::survey::Survey;
 use crate::admin::prepare::wishes::Wishes;
@@ -15,7 +16,6 @@ use crate::admin::voice;
 use crate::api::Exit;
 use crate::config::{Format, NextSecrets, blob};
 
-const REFRESH: &str = "/usr/lib/quorate/refresh-initramfs";
 /// The active configuration with the next secrets, for the nodes that boot an image.
 const FOR_IMAGES: &str = "/etc/quorate/next-secrets.cred";
 
