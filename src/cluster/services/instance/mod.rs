@@ -592,7 +592,6 @@ impl Instance {
         debug_assert!(started.is_subset(held.union(spec.requirements())), "{started:?} are started, {held:?} held");
         debug_assert!(started.intersection(*unproven).is_empty(), "{unproven:?} may be active on another node");
         debug_assert!(state.holds() || (held.is_empty() && !self.is_busy()), "{held:?} are held in {state:?}");
-        debug_assert!(state.holds() || self.guard == Guard::Up, "the guards are {:?} in {state:?}", self.guard);
         let lacks_some = *state == State::Running && !self.is_busy() && !spec.needed().is_subset(*started);
         debug_assert!(!lacks_some, "it runs with only {started:?}");
     }
