@@ -10,7 +10,6 @@ use quorate::cluster::Settings;
 use quorate::cluster::services::spec::{ResourceSpec, Role};
 use quorate::cluster::services::{Overview, Probation, Setback, Verdict};
 
-use super::Known;
 use crate::queue::{MS, Micros, S};
 use crate::world::machine::Power;
 use crate::world::{Due, World, edit_resource, node_id};
@@ -34,13 +33,14 @@ impl World {
     /// An operator gives this configuration to a node, whose agent takes it back if it costs a service.
     pub fn propose_configuration(&mut self, node: NodeId, number: usize) {
         self.hand_over(node.index(), number, 0);
-        let (machine, Known { stamp, settings, .. }) = (&self.machines[node.index()], &self.configs.known[number]);
+        let (machine, change) = (&self.machines[node.index()], &self.configs.known[number]);
+        let (stamp, settings) = (change.stamp, &change.settings);
         let (Some(core), Some(before)) = (&machine.node, self.config_number(node.index())) else { return };
         if core.settings().services == settings.services {
             return;
         }
         let now_ms = machine.clock.ms(self.now);
-        let probation = Probation::new(*stamp, &settings.services, core.service_overview().as_ref(), now_ms);
+        let probation = Probation::new(stamp, &settings.services, core.service_overview().as_ref(), now_ms);
         let trial = Trial { node: node.index(), boot: machine.boot, change: number, before, probation };
         if !std::mem::replace(&mut self.configs.is_polling, true) {
             self.queue.push(self.now + POLL, Due::Probations);
@@ -129,7 +129,7 @@ impl World {
 
     fn take_back(&mut self, trial: &Trial, setback: Setback) {
         let (before, failed) = (&self.configs.known[trial.before].settings, &self.configs.known[trial.change]);
-        let Known { settings, previous, .. } = failed.clone();
+        let (settings, previous) = (failed.settings.clone(), failed.previous);
         if !before.nodes.is_subset(settings.nodes)
             || !before.data_disks.indices().is_subset(settings.data_disks.indices())
         {
