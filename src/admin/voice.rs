@@ -4,7 +4,7 @@ use std::fmt::{Display, Write as _};
 use std::sync::{Mutex, PoisonError};
 
 use crate::api::{Exit, Failure};
-use crate::ui::wrap::Wrap;
+use crate::ui::text::wrap::Wrap;
 
 /// The operator's end of a command.
 pub trait Voice: Sync {

@@ -1,4 +1,4 @@
-//! The replies to the queries that only programs send. `ui::query::SocketQuery` names the value of each.
+//! The replies to the queries that only programs send. `ui::input::query::SocketQuery` names the value of each.
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;

@@ -21,7 +21,7 @@ use crate::drv::os::{boot, clock, process, program};
 use crate::resource;
 use crate::resource::guard::{client, keeper, wishes};
 use crate::resource::unit::{self, Unit};
-use crate::ui::query::SocketQuery;
+use crate::ui::input::query::SocketQuery;
 
 /// Run a task that may hang, on behalf of another command (the agent, `mount` and `umount` start this).
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]

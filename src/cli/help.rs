@@ -6,7 +6,7 @@ use argh::ArgsInfo;
 
 use super::command::{Arguments, Command};
 use super::rhcs;
-use crate::ui::wrap::Wrap;
+use crate::ui::text::wrap::Wrap;
 
 /// Commands that belong together.
 pub struct Chapter {

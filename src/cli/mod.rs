@@ -39,16 +39,17 @@ use std::process::ExitCode;
 
 use argh::FromArgs;
 
+use self::command::{Arguments, Command};
+use self::help::subcommands;
 use crate::admin::text::file::STANDARD_INPUT;
 use crate::admin::text::source::SOURCE;
 use crate::admin::voice;
 use crate::api::Exit;
 use crate::base::nearest::nearest;
+use crate::ui::Topic;
+use crate::ui::input::{usage, words};
 use crate::ui::options::AgentCommand;
-use crate::ui::{Topic, usage, words};
-use command::{Arguments, Command};
 pub use help::INTERNAL;
-use help::subcommands;
 pub use term::CONFIRMATION;
 
 /// An image has links of these names in /sbin. The kernel runs them when Hyper-V asks for a shutdown or a restart, and

@@ -13,9 +13,9 @@ use crate::config::defaults;
 use crate::config::mount::{is_for_one_node, uses_dlm};
 use crate::drv::mount::helper::{Helper, Received, Task};
 use crate::drv::mount::{self, Fault, Report, Wanted};
+use crate::ui::input::query::SocketQuery;
 use crate::ui::messages::Age;
 use crate::ui::messages::mounts::Trouble;
-use crate::ui::query::SocketQuery;
 
 /// Interval between polls of the gate.
 const GATE_POLL: Duration = Duration::from_millis(500);

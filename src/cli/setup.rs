@@ -4,7 +4,7 @@ use argh::{ArgsInfo, FromArgs};
 
 use crate::admin::prepare::wishes::{Start, Wishes};
 use crate::api::Exit;
-use crate::ui::request::pause_s;
+use crate::ui::input::request::pause_s;
 
 /// Create a cluster from this machine and others, over ssh. If /etc/quorate/cluster.toml exists, apply that file to all
 /// nodes instead: continue, repair, apply a change, or add a node. Only empty disks are ever formatted.

@@ -6,7 +6,7 @@ use argh::{ArgsInfo, FromArgs};
 
 use super::term::finish;
 use crate::api::{Client, Exit, Failure, Reply, State};
-use crate::ui::query::SocketQuery;
+use crate::ui::input::query::SocketQuery;
 
 /// Polling interval.
 const EVERY: Duration = Duration::from_millis(100);

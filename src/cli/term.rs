@@ -8,7 +8,7 @@ use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
 use crate::admin::voice::{Voice, wrapped};
 use crate::api::{Exit, Failure};
-use crate::ui::printable::Printable;
+use crate::ui::text::printable::Printable;
 
 /// The question before every change.
 pub const CONFIRMATION: &str = "Type `yes` to continue: ";

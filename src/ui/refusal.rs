@@ -4,8 +4,8 @@
 use core::fmt::{self, Display, Formatter};
 
 use super::disk_changes::{find_disk, reboot_reason};
+use super::input::request::{NodeName, Request, ServiceName};
 use super::messages::{Age, Count, Disk, WithNames};
-use super::request::{NodeName, Request, ServiceName};
 use super::services::requests;
 use super::services::row::rows;
 use super::snapshot::Snapshot;

@@ -2,7 +2,7 @@
 
 use core::fmt::{self, Display, Write};
 
-use super::json::Json;
+use super::text::json::Json;
 use crate::api::socket::head;
 use crate::api::{Exit, State};
 

@@ -2,8 +2,8 @@
 
 use core::fmt::{self, Display, Formatter};
 
-use super::date::WallClock;
-use super::request::{NodeName, Request, ServiceName, Word};
+use super::input::request::{NodeName, Request, ServiceName, Word};
+use super::text::date::WallClock;
 use crate::base::directives::ServiceRequest;
 use crate::base::guards::Flaws;
 use crate::base::limits::{OUTPUT_LINE_BYTES_MAX, PATH_BYTES_MAX, RESOURCE_LINE_BYTES_MAX, SERVICES_MAX};

@@ -10,8 +10,8 @@ use std::cell::Cell;
 use quorate::base::limits::BLOB_BYTES_MAX;
 use quorate::config::blob;
 use quorate::ui::console::Console;
+use quorate::ui::input::query::Query;
 use quorate::ui::password::{Secret, hash, is_right};
-use quorate::ui::query::Query;
 use quorate::ui::render::render;
 use quorate::ui::{Form, Topic, answer};
 

@@ -19,7 +19,7 @@ use crate::cluster::Settings;
 use crate::config::change::{self, allowed_with};
 use crate::config::{Cluster, NextSecrets, Revision};
 use crate::resource::guard::client;
-use crate::ui::query::{SocketQuery, Terms};
+use crate::ui::input::query::{SocketQuery, Terms};
 
 /// A compiled configuration for the agent of this machine.
 pub struct Offer<'a> {

@@ -20,7 +20,7 @@ use crate::api::report::{ConfigStatus, Gate, Nodes};
 use crate::api::{Client, Exit, Failure, Reply, State};
 use crate::config::schema::text;
 use crate::config::{Cluster, Node, Revision, blob};
-use crate::ui::query::SocketQuery;
+use crate::ui::input::query::SocketQuery;
 
 /// One slow answer on a busy machine must not end a change.
 pub const ANSWER_WITHIN: Duration = Duration::from_secs(30);

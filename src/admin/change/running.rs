@@ -9,7 +9,7 @@ use crate::base::Key;
 use crate::config::Cluster;
 use crate::config::console::{ITERATIONS, Password, SALT_BYTES};
 use crate::config::schema::text;
-use crate::ui::query::SocketQuery;
+use crate::ui::input::query::SocketQuery;
 
 /// Asks the agent. It names its keys only by their ids, so each is taken from `next` if that has it, and is otherwise
 /// replaced by one that differs. A password is assumed to be unchanged.

@@ -11,7 +11,7 @@ use crate::base::mac;
 use crate::config::{Cluster, Node, Revision, blob, device};
 use crate::drv::disk::wwid;
 use crate::drv::mount::fstab::{self, Line};
-use crate::ui::printable::printable;
+use crate::ui::text::printable::printable;
 
 static DISKS: &str = include_str!("disks.sh");
 /// The start of each script that prints facts.

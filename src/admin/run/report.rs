@@ -11,8 +11,8 @@ use crate::admin::voice::{self, remark, say};
 use crate::api::{Exit, Failure};
 use crate::config::Cluster;
 use crate::config::device::same_lun;
-use crate::ui::json::Json;
 use crate::ui::messages::Count;
+use crate::ui::text::json::Json;
 
 pub(crate) const UNCHANGED: &str = "Nothing was changed.";
 

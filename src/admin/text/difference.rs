@@ -6,8 +6,8 @@ use crate::admin::voice::say;
 use crate::config::Cluster;
 use crate::config::change::take_over;
 use crate::config::show::{self, Table, lines};
-use crate::ui::json::Json;
 use crate::ui::render::SCHEMA;
+use crate::ui::text::json::Json;
 
 /// The tables with their keys and values.
 type Flat = Vec<(String, Vec<(&'static str, String)>)>;

@@ -16,7 +16,7 @@ use crate::agent::worker::Worker;
 use crate::api::attachment;
 use crate::base::limits::BLOB_BYTES_MAX;
 use crate::config::{Cluster, blob};
-use crate::ui::request::ApplyCommand;
+use crate::ui::input::request::ApplyCommand;
 
 /// There is a single buffer, which is passed to the thread and back.
 type Job = (ApplyCommand, Box<Blob>);

@@ -29,8 +29,8 @@ use std::time::{Duration, Instant};
 use crate::api::reply::Left;
 use crate::api::{Client, Exit, State, absence, socket};
 use crate::drv::os::{lock_file, process, root};
+use crate::ui::input::query::{Goal, SocketQuery};
 use crate::ui::options::AgentCommand;
-use crate::ui::query::{Goal, SocketQuery};
 
 /// Process name of the daemonized agent.
 const NAME: &str = "@quorate";

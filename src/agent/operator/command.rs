@@ -5,8 +5,8 @@ use crate::base::directives::ServiceRequest;
 use crate::cluster::leaving::Manner;
 use crate::ui::Snapshot;
 use crate::ui::disk_changes::find_disk;
+use crate::ui::input::request::{ApplyCommand, Request};
 use crate::ui::refusal::refusal;
-use crate::ui::request::{ApplyCommand, Request};
 use crate::ui::services::requests;
 
 /// `Request` describes each.

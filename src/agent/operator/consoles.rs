@@ -13,7 +13,7 @@ use crate::config::Login;
 use crate::drv::os::serial::Serial;
 use crate::drv::os::{kmsg, process};
 use crate::ui::console::Console;
-use crate::ui::query::Query;
+use crate::ui::input::query::Query;
 
 /// Consoles per machine.
 const CONSOLES_MAX: usize = 4;

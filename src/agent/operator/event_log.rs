@@ -7,8 +7,8 @@ use crate::cluster::requests::Departure;
 use crate::cluster::trace::Trace;
 use crate::config::Cluster;
 use crate::heuristics::Note;
+use crate::ui::input::request::{Request, ServiceName};
 use crate::ui::level::Level;
-use crate::ui::request::{Request, ServiceName};
 use crate::ui::{AgentEvent, Mismatch};
 
 /// An alarm that repeats within this time is still the same occurrence: a clone raises one with every frame.

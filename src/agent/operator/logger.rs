@@ -7,8 +7,8 @@ use std::sync::{Mutex, PoisonError};
 use log::{Level, LevelFilter, Log, Metadata, Record};
 
 use crate::drv::os::clock;
-use crate::ui::date::WallClock;
 use crate::ui::level;
+use crate::ui::text::date::WallClock;
 
 /// Size of the buffer in bytes.
 const WAITING_BYTES_MAX: usize = 8 * 1024;

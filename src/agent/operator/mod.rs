@@ -37,13 +37,13 @@ use crate::cluster::services::Setback;
 use crate::drv::os::process;
 use crate::health::{Onsets, Severity, Subjects, Troubles};
 use crate::trial::call;
-use crate::ui::json::Json;
+use crate::ui::input::query::{Query, SocketQuery, Terms};
+use crate::ui::input::request::Request;
 use crate::ui::level::Level;
 use crate::ui::messages::{WithNames, gate_line};
-use crate::ui::query::{Query, SocketQuery, Terms};
 use crate::ui::render::sentence;
-use crate::ui::request::Request;
 use crate::ui::snapshot::TakeBackCause;
+use crate::ui::text::json::Json;
 use crate::ui::{AgentInfo, Snapshot, answer, health, reply};
 
 /// Delay before output is retried on a console that did not accept all of it.

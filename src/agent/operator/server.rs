@@ -22,7 +22,7 @@ use crate::api::{attachment, socket};
 use crate::drv::os::lock_file;
 use crate::drv::sys::peer_uid;
 use crate::ui::answer;
-use crate::ui::query::SocketQuery;
+use crate::ui::input::query::SocketQuery;
 
 /// Per-client timeout. Shorter than the timeout of a client queued behind it (`socket::DEADLINE`).
 pub const CLIENT_MS_MAX: u64 = 1_000;

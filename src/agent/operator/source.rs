@@ -17,9 +17,9 @@ use crate::config::Cluster;
 use crate::drv::os::{process, reset};
 use crate::health::Subjects;
 use crate::heuristics::Tracker;
-use crate::ui::date::WallClock;
-use crate::ui::snapshot::{ConfigInfo, Gaps, HooksInfo};
-use crate::ui::{AgentInfo, Counter, Memory, Pace, ServiceInfo, Snapshot, snapshot};
+use crate::ui::snapshot::{self, ConfigInfo, Gaps, HooksInfo};
+use crate::ui::text::date::WallClock;
+use crate::ui::{AgentInfo, Counter, Memory, Pace, ServiceInfo, Snapshot};
 use crate::wire::Refusal;
 
 /// The version of this binary.

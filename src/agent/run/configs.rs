@@ -13,7 +13,7 @@ use crate::cluster::{Node, Settings};
 use crate::config::{Cluster, NextSecrets, blob, change};
 use crate::drv::os::clock;
 use crate::ui::AgentEvent;
-use crate::ui::request::ApplyCommand;
+use crate::ui::input::request::ApplyCommand;
 use crate::ui::snapshot::{ConfigInfo, DiskCopy};
 use crate::wire::Message;
 

@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::api::Exit;
 use crate::cli::term::finish;
 use crate::health::Trouble;
-use crate::ui::remedies::{self, remedy};
+use crate::ui::messages::remedies::{self, remedy};
 use crate::ui::render::SCHEMA;
 
 /// Explain an alert, and how to fix it.

@@ -7,12 +7,11 @@ use std::time::Duration;
 use argh::{ArgsInfo, FromArgs};
 
 use super::ask::ask;
-use crate::api::Exit;
 use crate::api::reply::Events;
-use crate::api::{Client, Failure};
+use crate::api::{Client, Exit, Failure};
 use crate::cli::term::finish;
 use crate::ui::console::WATCH_MS;
-use crate::ui::query::{Query, SocketQuery};
+use crate::ui::input::query::{Query, SocketQuery};
 
 /// Interval between polls for new events.
 const FOLLOW_EVERY: Duration = Duration::from_millis(500);

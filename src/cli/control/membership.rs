@@ -12,8 +12,8 @@ use crate::api::{Client, Exit, Failure, Reply, socket};
 use crate::cli::term::{self, finish, print_text};
 use crate::drv::disk::claim::{self, Claim};
 use crate::resource::guard::client;
-use crate::ui::query::{Query, SocketQuery};
-use crate::ui::request::{NodeName, Request, Word, pause_s};
+use crate::ui::input::query::{Query, SocketQuery};
+use crate::ui::input::request::{NodeName, Request, Word, pause_s};
 
 /// Default time to wait for a fence, in seconds.
 pub(in crate::cli) const FENCED_WITHIN_S: u64 = 40;

@@ -8,8 +8,8 @@ use crate::admin::wait::Wait;
 use crate::api::report::{self, Status};
 use crate::api::{Client, Exit, Failure};
 use crate::cli::term::{self, finish};
-use crate::ui::query::Query;
-use crate::ui::request::{NodeName, Request};
+use crate::ui::input::query::Query;
+use crate::ui::input::request::{NodeName, Request};
 
 /// Seconds for which `confirm-off` waits until this node leads.
 const TURN_WITHIN_S: u64 = 60;

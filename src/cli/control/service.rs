@@ -10,9 +10,9 @@ use crate::api::{Client, Exit, Failure, Reply};
 use crate::base::directives::Verb;
 use crate::cli::operations::service::{AddService, EditService, RemoveService};
 use crate::cli::term::{confirm, finish, print_text};
-use crate::ui::query::SocketQuery;
-use crate::ui::request::{Request, ServiceCommand};
-use crate::ui::usage::{self, Misuse};
+use crate::ui::input::query::SocketQuery;
+use crate::ui::input::request::{Request, ServiceCommand};
+use crate::ui::input::usage::{self, Misuse};
 
 /// Defines a command with the options that all requests about services have. `args` gives the request as it is typed
 /// on a console.

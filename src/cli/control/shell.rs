@@ -5,15 +5,14 @@
 
 use argh::{ArgsInfo, FromArgs};
 
-use crate::api::Exit;
 use crate::api::reply::Events;
 use crate::api::report::{Nodes, Services};
-use crate::api::{Client, Failure};
+use crate::api::{Client, Exit, Failure};
 use crate::drv::os::clock::boottime_ms;
 use crate::drv::os::terminal::{Input, Terminal, is_there};
 use crate::ui::console::Console;
-use crate::ui::query::{Query, SocketQuery};
-use crate::ui::topic::{Form, Topic};
+use crate::ui::input::query::{Query, SocketQuery};
+use crate::ui::input::topic::{Form, Topic};
 
 /// Interval between polls for new events.
 const FOLLOW_MS: u64 = 1_000;

@@ -4,7 +4,7 @@ use argh::{ArgsInfo, FromArgs};
 
 use super::ask::ask;
 use crate::api::Exit;
-use crate::ui::topic::Topic;
+use crate::ui::input::topic::Topic;
 
 /// Defines the command for a topic.
 macro_rules! show {

@@ -7,7 +7,7 @@ use argh::{ArgsInfo, FromArgs};
 use crate::admin::wait::{Wait, await_disks};
 use crate::api::{Client, Exit, Reply, State};
 use crate::cli::term::{finish, print_text};
-use crate::ui::query::{Goal, SocketQuery};
+use crate::ui::input::query::{Goal, SocketQuery};
 
 /// Polling interval.
 const EVERY: Duration = Duration::from_millis(500);

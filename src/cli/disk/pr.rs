@@ -24,7 +24,7 @@ use crate::scsi::cdb::ANSWER_BYTES_MAX;
 use crate::scsi::reply::each_registrant;
 use crate::scsi::target::Request;
 use crate::scsi::{Held, PrCommand, PrError, PrReply, Registrant, TYPE_WERO, is_type};
-use crate::ui::query::SocketQuery;
+use crate::ui::input::query::SocketQuery;
 use crate::ui::render::reservation_type;
 
 /// Timeout of a command in the kernel's driver.

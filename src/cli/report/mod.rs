@@ -25,7 +25,7 @@ use crate::api::{Client, Exit, Failure};
 use crate::config::{Cluster, blob};
 use crate::drv::net::udp;
 use crate::drv::os::clock;
-use crate::ui::date::Date;
+use crate::ui::text::date::Date;
 
 /// The compiled configuration of a machine with the package.
 const INSTALLED: &str = "/etc/quorate/config";

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::findings::Findings;
-use crate::ui::date::Date;
-use crate::ui::printable::Printable;
+use crate::ui::text::date::Date;
+use crate::ui::text::printable::Printable;
 
 /// A line: its Unix time in ms by its teller's clock, its teller, and its text.
 type Entry<'a> = (u64, &'a str, String);

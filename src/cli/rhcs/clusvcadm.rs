@@ -4,13 +4,12 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use super::options::{Options, refuse};
-use crate::api::Exit;
 use crate::api::report::Services;
-use crate::api::{Client, Failure, reply};
+use crate::api::{Client, Exit, Failure, reply};
 use crate::base::directives::Verb;
 use crate::cli::control::service::carry_out;
-use crate::ui::query::{CLUSVCADM, Query, SocketQuery};
-use crate::ui::request::{Request, ServiceCommand};
+use crate::ui::input::query::{CLUSVCADM, Query, SocketQuery};
+use crate::ui::input::request::{Request, ServiceCommand};
 use crate::ui::services::rgmanager::{FAILURE, SUCCESS};
 
 const TOOL: &str = "clusvcadm";

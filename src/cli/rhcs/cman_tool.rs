@@ -12,7 +12,7 @@ use crate::base::nearest::{Meant, nearest};
 use crate::cli::control::membership::{FENCED_WITHIN_S, FenceCommand, LeaveCommand};
 use crate::cli::control::{ask, wait};
 use crate::cli::setup::SetupCommand;
-use crate::ui::query::{CMAN_TOOL, Goal};
+use crate::ui::input::query::{CMAN_TOOL, Goal};
 
 const TOOL: &str = "cman_tool";
 /// The commands of `cman_tool`.
@@ -223,7 +223,7 @@ mod tests {
     use std::assert_matches;
 
     use super::*;
-    use crate::ui::query::{Query, RhcsQuery};
+    use crate::ui::input::query::{Query, RhcsQuery};
 
     #[test]
     fn commands_become_requests_of_the_agent() {

@@ -9,7 +9,7 @@ use crate::api::{Exit, Failure};
 use crate::cli::disk::qdisk::{self, FormatCommand, Found, Kind, ShowCommand};
 use crate::cli::term::prompt;
 use crate::disk::Unit;
-use crate::ui::date::{Ctime, Date};
+use crate::ui::text::date::{Ctime, Date};
 
 const TOOL: &str = "mkqdisk";
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use self::options::{Options, code, refuse};
 use super::control::ask;
 use crate::api::{Client, Exit, Reply, State, reply};
-use crate::ui::query::{CLUSTAT, Goal, Query, RhcsQuery, SocketQuery, clustat_interval};
+use crate::ui::input::query::{CLUSTAT, Goal, Query, RhcsQuery, SocketQuery, clustat_interval};
 
 pub use cman_tool::WORDS as CMAN_WORDS;
 

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::process::ExitCode;
 
 use crate::api::Exit;
-use crate::ui::getopt::{Part, Parts};
+use crate::ui::input::getopt::{Part, Parts};
 
 /// Exit code when the `-t` timeout expires.
 const TIMED_OUT: u8 = 2;

@@ -6,9 +6,9 @@ use super::WATCH_MS;
 use super::history::LINE_BYTES_MAX;
 use crate::base::limits::NODES_MAX;
 use crate::health::Trouble;
-use crate::ui::query::{Query, clustat_interval};
-use crate::ui::usage::{self, Kind};
-use crate::ui::words;
+use crate::ui::input::query::{Query, clustat_interval};
+use crate::ui::input::usage::{self, Kind};
+use crate::ui::input::words;
 
 /// A line as it was typed.
 pub(super) type Line = heapless::String<LINE_BYTES_MAX>;

@@ -5,7 +5,7 @@ use core::fmt::Write;
 
 use super::builtin::Line;
 use super::{Console, Mode};
-use crate::ui::wrap::Wrap;
+use crate::ui::text::wrap::Wrap;
 
 /// The bytes of one read from the port.
 pub(super) const INPUT_BYTES: usize = 64;

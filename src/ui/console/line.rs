@@ -7,8 +7,8 @@ use super::editor::Effect;
 use super::keys::Key;
 use super::login::State;
 use super::{Console, Mode};
-use crate::ui::query::Query;
-use crate::ui::wrap::{COLUMNS, Wrap};
+use crate::ui::input::query::Query;
+use crate::ui::text::wrap::{COLUMNS, Wrap};
 
 impl Console {
     pub(super) fn edit(&mut self, key: Key) -> Option<Query> {

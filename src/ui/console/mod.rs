@@ -23,23 +23,23 @@ use core::fmt::{self, Write};
 
 use heapless::{String, Vec};
 
+use self::builtin::{Builtin, Input, without_name};
+use self::editor::Editor;
+use self::handover::{Handover, INPUT_BYTES};
+use self::keys::{Key, Keys};
+use self::login::{Entered, Login, State};
+use self::output::Output;
+use self::paste::Paste;
 use super::answer;
-use super::query::Query;
+use super::input::query::Query;
+use super::input::request::{ApplyCommand, Request};
+use super::input::topic::{Form, Topic};
+use super::input::usage::{self, Misuse};
 use super::refusal::refusal;
-use super::request::{ApplyCommand, Request};
 use super::snapshot::Snapshot;
-use super::topic::{Form, Topic};
-use super::usage::{self, Misuse};
-use super::wrap::Wrap;
+use super::text::wrap::Wrap;
 use crate::base::limits::{NAME_BYTES_MAX, SERVICES_MAX};
 use crate::base::nearest::Meant;
-use builtin::{Builtin, Input, without_name};
-use editor::Editor;
-use handover::{Handover, INPUT_BYTES};
-use keys::{Key, Keys};
-use login::{Entered, Login, State};
-use output::Output;
-use paste::Paste;
 
 pub use history::{HISTORY_LINES, LINE_BYTES_MAX};
 pub use login::{Hidden, Typed, WRONG_MS_MAX};
@@ -476,7 +476,7 @@ impl Console {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ui::topic::{Form, Topic};
+    use crate::ui::input::topic::{Form, Topic};
 
     fn drain(console: &mut Console) -> std::string::String {
         let mut all = std::vec::Vec::new();

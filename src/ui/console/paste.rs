@@ -9,9 +9,9 @@ use super::keys::Key;
 use super::{Console, Mode};
 use crate::base::limits::BLOB_BYTES_MAX;
 use crate::config::blob::{self, BlobError};
-use crate::ui::query::Query;
-use crate::ui::request::{ApplyCommand, Request};
-use crate::ui::wrap::Wrap;
+use crate::ui::input::query::Query;
+use crate::ui::input::request::{ApplyCommand, Request};
+use crate::ui::text::wrap::Wrap;
 
 const TEXT_BYTES_MAX: usize = BLOB_BYTES_MAX.div_ceil(3) * 4;
 

@@ -6,6 +6,7 @@ pub(super) mod health;
 mod impediment;
 pub(crate) mod mounts;
 pub(crate) mod plocks;
+pub mod remedies;
 pub(crate) mod services;
 mod waiting;
 

@@ -8,7 +8,7 @@ use crate::base::service::{Failure, Fault, Obstacle, Operation, State};
 use crate::base::{NodeId, NodeSet, ServiceId};
 use crate::cluster::trace::ServiceEvent;
 use crate::config::service::{Kind, Required, Resource};
-use crate::ui::request::{REPAIR, verb_name};
+use crate::ui::input::request::{REPAIR, verb_name};
 use crate::ui::snapshot::Snapshot;
 
 /// A sentence names at most this many nodes, and counts the others.

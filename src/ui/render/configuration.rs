@@ -2,14 +2,14 @@
 
 use core::fmt::{self, Write};
 
-use super::super::json::Json;
-use super::super::messages::WithNames;
-use super::super::snapshot::Snapshot;
-use super::super::wrap::Wrap;
 use super::{document, ids};
 use crate::base::{ConfigStamp, NodeId, NodeSet};
 use crate::cluster::services::{Cause, Setback};
 use crate::config::Revision;
+use crate::ui::messages::WithNames;
+use crate::ui::snapshot::Snapshot;
+use crate::ui::text::json::Json;
+use crate::ui::text::wrap::Wrap;
 
 /// Whether a staged configuration is waiting to come into force.
 pub(super) fn waits(snapshot: &Snapshot<'_>) -> bool {

@@ -2,16 +2,16 @@
 
 use core::fmt::{self, Write};
 
-use super::super::disk_changes::{notes, role_name};
-use super::super::json::Json;
-use super::super::messages::{Age, Count, Plain, WithNames, qdisk_trouble};
-use super::super::snapshot::Snapshot;
-use super::super::wrap::Wrap;
 use super::view::Uuid;
 use crate::base::PrKey;
 use crate::cluster::Settings;
 use crate::cluster::status::{DataStatus, DiskRole};
 use crate::config::device::DiskName;
+use crate::ui::disk_changes::{notes, role_name};
+use crate::ui::messages::{Age, Count, Plain, WithNames, qdisk_trouble};
+use crate::ui::snapshot::Snapshot;
+use crate::ui::text::json::Json;
+use crate::ui::text::wrap::Wrap;
 
 /// `status` names at most this many disks that come or go.
 const CHANGES_MAX: usize = 4;

@@ -2,17 +2,16 @@
 
 use core::fmt::{self, Display, Write};
 
-use super::super::json::Json;
-use super::super::level::Level;
-use super::super::messages::mounts::Unfenced;
-use super::super::messages::{Age, Now, TIME_COLUMNS, When, WithNames, plocks};
-use super::super::snapshot::{AgentEvent, Snapshot};
-use super::super::wrap::Wrap;
-use crate::base::NodeId;
-use crate::base::NodeSet;
 use crate::base::trace::Entry;
+use crate::base::{NodeId, NodeSet};
 use crate::cluster::requests::{Departure, DepartureReason};
 use crate::cluster::trace::{ServiceEvent, Trace};
+use crate::ui::level::Level;
+use crate::ui::messages::mounts::Unfenced;
+use crate::ui::messages::{Age, Now, TIME_COLUMNS, When, WithNames, plocks};
+use crate::ui::snapshot::{AgentEvent, Snapshot};
+use crate::ui::text::json::Json;
+use crate::ui::text::wrap::Wrap;
 
 /// Journals and services count as part of a fail-over for at most this time after its activation.
 const RECOVERY_MS_MAX: u64 = 600_000;

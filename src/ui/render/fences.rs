@@ -3,16 +3,15 @@
 
 use core::fmt::{self, Display, Write};
 
-use super::super::date::Date;
-use super::super::json::Json;
-use super::super::messages::services::some_nodes;
-use super::super::messages::{Age, Now, TIME_COLUMNS, When, WithNames};
-use super::super::snapshot::Snapshot;
-use super::super::wrap::Wrap;
 use crate::base::limits::NODES_MAX;
-use crate::base::sort_short;
-use crate::base::{Account, NodeFailure, NodeSet};
+use crate::base::{Account, NodeFailure, NodeSet, sort_short};
 use crate::cluster::requests::{DEPARTURES_MAX, Departure, DepartureReason};
+use crate::ui::messages::services::some_nodes;
+use crate::ui::messages::{Age, Now, TIME_COLUMNS, When, WithNames};
+use crate::ui::snapshot::Snapshot;
+use crate::ui::text::date::Date;
+use crate::ui::text::json::Json;
+use crate::ui::text::wrap::Wrap;
 
 /// The clocks of nodes are believed if they differ by no more than this.
 const CLOCK_SKEW_S: u64 = 300;

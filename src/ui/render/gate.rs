@@ -2,11 +2,11 @@
 
 use core::fmt::{self, Write};
 
-use super::super::json::Json;
-use super::super::messages::{WithNames, gate_line};
-use super::super::snapshot::Snapshot;
-use super::super::wrap::Wrap;
 use super::mounts;
+use crate::ui::messages::{WithNames, gate_line};
+use crate::ui::snapshot::Snapshot;
+use crate::ui::text::json::Json;
+use crate::ui::text::wrap::Wrap;
 
 fn line(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     let opened_in = if snapshot.storage_is_open() { snapshot.status.gate_open } else { None };

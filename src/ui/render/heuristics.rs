@@ -2,12 +2,12 @@
 
 use core::fmt::{self, Display, Formatter, Write};
 
-use super::super::json::Json;
-use super::super::messages::{Age, Errno, MaybeAge, Plain, WithNames};
-use super::super::snapshot::Snapshot;
-use super::super::wrap::Wrap;
 use crate::config::{Heuristic, Probe, Qdisk};
 use crate::heuristics::{Last, Note, Outcome, Row, State};
+use crate::ui::messages::{Age, Errno, MaybeAge, Plain, WithNames};
+use crate::ui::snapshot::Snapshot;
+use crate::ui::text::json::Json;
+use crate::ui::text::wrap::Wrap;
 
 /// Indentation of the lines below a heuristic's row.
 const INDENT: usize = 6;

@@ -2,14 +2,13 @@
 
 use core::fmt::{self, Display, Formatter, Write};
 
-use super::super::json::Json;
-use super::super::messages::{Age, WithNames};
-use super::super::snapshot::{LockspaceState, LockspaceWait, Snapshot};
-use super::super::wrap::Wrap;
 use super::ids;
-use crate::base::NodeSet;
-use crate::base::ViewId;
 use crate::base::limits::LOCKSPACES_MAX;
+use crate::base::{NodeSet, ViewId};
+use crate::ui::messages::{Age, WithNames};
+use crate::ui::snapshot::{LockspaceState, LockspaceWait, Snapshot};
+use crate::ui::text::json::Json;
+use crate::ui::text::wrap::Wrap;
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     if snapshot.agent.lockspaces.is_empty() {

@@ -30,12 +30,12 @@ pub use summary::may_fail_with;
 
 use core::fmt::{self, Write};
 
-use super::json::Json;
-use super::query::Query;
-use super::remedies;
+use super::input::query::Query;
+use super::input::topic::{Form, Topic};
+use super::messages::remedies;
 use super::snapshot::Snapshot;
-use super::topic::{Form, Topic};
-use super::wrap::Wrap;
+use super::text::json::Json;
+use super::text::wrap::Wrap;
 use crate::base::NodeSet;
 use crate::config::show;
 

@@ -2,13 +2,13 @@
 
 use core::fmt::{self, Display, Formatter, Write};
 
-use super::super::json::Json;
-use super::super::messages::mounts::Trouble;
-use super::super::messages::{Age, When, WithNames};
-use super::super::snapshot::{MountInfo, MountState, MountWait, Snapshot};
-use super::super::wrap::Wrap;
 use crate::base::NodeSet;
 use crate::config::Mount;
+use crate::ui::messages::mounts::Trouble;
+use crate::ui::messages::{Age, When, WithNames};
+use crate::ui::snapshot::{MountInfo, MountState, MountWait, Snapshot};
+use crate::ui::text::json::Json;
+use crate::ui::text::wrap::Wrap;
 
 /// Longer than a mount takes when it waits for another node's journal to be replayed.
 const SLOW_MS: u64 = 60_000;

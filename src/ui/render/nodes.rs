@@ -2,14 +2,13 @@
 
 use core::fmt::{self, Write};
 
-use super::super::json::Json;
-use super::super::messages::{Age, MaybeAge, WithNames};
-use super::super::snapshot::{Mismatch, Snapshot};
-use super::super::wrap::Wrap;
 use crate::base::NodeSet;
-use crate::cluster::status::NodeStatus;
-use crate::cluster::status::Tolerance;
+use crate::cluster::status::{NodeStatus, Tolerance};
 use crate::disk::NodeFlags;
+use crate::ui::messages::{Age, MaybeAge, WithNames};
+use crate::ui::snapshot::{Mismatch, Snapshot};
+use crate::ui::text::json::Json;
+use crate::ui::text::wrap::Wrap;
 
 /// The state of a node as `api::report::NodeState` names it, and in words.
 fn state(snapshot: &Snapshot<'_>, node: &NodeStatus) -> (&'static str, &'static str) {

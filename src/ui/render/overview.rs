@@ -2,13 +2,6 @@
 
 use core::fmt::{self, Display, Write};
 
-use super::super::health;
-use super::super::messages::health::{advise, clause};
-use super::super::messages::{Now, WithNames};
-use super::super::remedies::remedy_on;
-use super::super::services::row::{Condition, rows};
-use super::super::snapshot::{MountState, Snapshot};
-use super::super::wrap::{COLUMNS, Wrap};
 use super::{mounts, summary};
 use crate::base::NodeId;
 use crate::base::directives::Flags;
@@ -16,6 +9,13 @@ use crate::cluster::status::{NodeStatus, Waiting};
 use crate::config::device::DiskName;
 use crate::disk::NodeFlags;
 use crate::health::{Reason, Severity};
+use crate::ui::health;
+use crate::ui::messages::health::{advise, clause};
+use crate::ui::messages::remedies::remedy_on;
+use crate::ui::messages::{Now, WithNames};
+use crate::ui::services::row::{Condition, rows};
+use crate::ui::snapshot::{MountState, Snapshot};
+use crate::ui::text::wrap::{COLUMNS, Wrap};
 
 /// The lines of a screen, less those of five nodes.
 const LINES_BESIDE_NODES: usize = 24 - 5;

@@ -3,13 +3,13 @@
 
 use core::fmt::{self, Display, Formatter, Write};
 
-use super::super::json::Json;
-use super::super::messages::WithNames;
-use super::super::messages::plocks::{User, is_stalled};
-use super::super::snapshot::Snapshot;
-use super::super::wrap::Wrap;
 use crate::base::{KERNEL_USER, NodeId, PlockHolder, PlockUsage};
 use crate::cluster::plocks::report::{Fault, RowState};
+use crate::ui::messages::WithNames;
+use crate::ui::messages::plocks::{User, is_stalled};
+use crate::ui::snapshot::Snapshot;
+use crate::ui::text::json::Json;
+use crate::ui::text::wrap::Wrap;
 
 /// The members that use the pool, the largest first.
 fn usages(snapshot: &Snapshot<'_>) -> impl Iterator<Item = (NodeId, PlockUsage)> {

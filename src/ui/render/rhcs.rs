@@ -3,16 +3,16 @@
 
 use core::fmt::{self, Display, Formatter, Write};
 
-use super::super::date::{Ctime, Date};
-use super::super::query::{Field, NodeOptions, RhcsQuery};
-use super::super::services::rgmanager::{self, NO_QUORUM};
-use super::super::services::row::{Condition, Row as Service, rows as services};
-use super::super::snapshot::Snapshot;
 use super::dlm_tool;
 use crate::base::NodeId;
 use crate::base::directives::Flags;
 use crate::base::nearest::{Meant, nearest};
 use crate::cluster::status::{NodeStatus, Stage};
+use crate::ui::input::query::{Field, NodeOptions, RhcsQuery};
+use crate::ui::services::rgmanager::{self, NO_QUORUM};
+use crate::ui::services::row::{Condition, Row as Service, rows as services};
+use crate::ui::snapshot::Snapshot;
+use crate::ui::text::date::{Ctime, Date};
 
 /// Width of the column of names: half of 80.
 const NAME_COLUMNS: usize = 40;

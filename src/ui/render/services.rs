@@ -2,16 +2,16 @@
 
 use core::fmt::{self, Write};
 
-use super::super::json::Json;
-use super::super::messages::services::{obstacle_kind, resource_name};
-use super::super::messages::{Age, WithNames};
-use super::super::services::notes::{self, OBSTACLES_MAX};
-use super::super::services::row::{Condition, rows};
-use super::super::snapshot::Snapshot;
-use super::super::wrap::Wrap;
 use super::ids;
 use crate::base::directives::Flags;
 use crate::base::service::State;
+use crate::ui::messages::services::{obstacle_kind, resource_name};
+use crate::ui::messages::{Age, WithNames};
+use crate::ui::services::notes::{self, OBSTACLES_MAX};
+use crate::ui::services::row::{Condition, rows};
+use crate::ui::snapshot::Snapshot;
+use crate::ui::text::json::Json;
+use crate::ui::text::wrap::Wrap;
 
 /// With more services than this, `status` does not name their owners.
 const OWNERS_MAX: usize = 3;

@@ -2,11 +2,11 @@
 
 use core::fmt::{self, Write};
 
-use super::super::json::Json;
-use super::super::messages::Age;
-use super::super::snapshot::Snapshot;
-use super::super::wrap::Wrap;
 use crate::base::Durations;
+use crate::ui::messages::Age;
+use crate::ui::snapshot::Snapshot;
+use crate::ui::text::json::Json;
+use crate::ui::text::wrap::Wrap;
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     let agent = snapshot.agent;

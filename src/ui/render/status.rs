@@ -3,17 +3,17 @@
 
 use core::fmt::{self, Write};
 
-use super::super::disk_changes::reboot_reason;
-use super::super::health::{self, alarms, warnings};
-use super::super::json::Json;
-use super::super::messages::{Age, Now, WithNames, phase, qdisk_trouble, stage, waiting_kind};
-use super::super::remedies::remedy_on;
-use super::super::snapshot::{Leaving, Snapshot};
-use super::super::wrap::Wrap;
 use super::{stats, summary};
 use crate::base::NodeSet;
 use crate::cluster::status::Waiting;
 use crate::disk::NodeFlags;
+use crate::ui::disk_changes::reboot_reason;
+use crate::ui::health::{self, alarms, warnings};
+use crate::ui::messages::remedies::remedy_on;
+use crate::ui::messages::{Age, Now, WithNames, phase, qdisk_trouble, stage, waiting_kind};
+use crate::ui::snapshot::{Leaving, Snapshot};
+use crate::ui::text::json::Json;
+use crate::ui::text::wrap::Wrap;
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     let (status, agent) = (snapshot.status, snapshot.agent);

@@ -2,11 +2,11 @@
 
 use core::fmt::{self, Write};
 
-use super::super::json::Json;
-use super::super::messages::{WithNames, phase};
-use super::super::snapshot::Snapshot;
-use super::super::wrap::Wrap;
 use crate::base::Phase;
+use crate::ui::messages::{WithNames, phase};
+use crate::ui::snapshot::Snapshot;
+use crate::ui::text::json::Json;
+use crate::ui::text::wrap::Wrap;
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     let status = snapshot.status;

@@ -11,12 +11,12 @@ use crate::base::NodeId;
 use crate::base::directives::{Amendment, Flags, ServiceRequest, Verb};
 use crate::base::service::{Order, State};
 use crate::cluster::services::ServiceRefused::{Impeded, NoDisk, Silent};
-use crate::cluster::status::progress::Progress::{Done, Failed, Waiting};
-use crate::cluster::status::progress::{self, Progress, of_drain, of_service, of_start, stays_stuck};
+use crate::cluster::status::progress::Progress::{self, Done, Failed, Waiting};
+use crate::cluster::status::progress::{self, of_drain, of_service, of_start, stays_stuck};
 use crate::cluster::trace::{ServiceEvent, Trace};
+use crate::ui::input::request::{Request, ServiceCommand};
 use crate::ui::messages::services::some_nodes;
 use crate::ui::reply::{Outcome, outcome};
-use crate::ui::request::{Request, ServiceCommand};
 use crate::ui::snapshot::{AgentEvent, Snapshot};
 
 const UNCONFIRMED: &str = "Waiting for all members to confirm; see `status`.";

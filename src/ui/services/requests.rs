@@ -8,9 +8,9 @@ use crate::base::directives::{Flags, ServiceRequest, Verb};
 use crate::base::{NodeId, NodeSet, ServiceId};
 use crate::cluster::requests::Impediment;
 use crate::cluster::services::ServiceRefused;
+use crate::ui::input::request::ServiceCommand;
 use crate::ui::messages::services::some_nodes;
 use crate::ui::messages::{Disk, WithNames};
-use crate::ui::request::ServiceCommand;
 use crate::ui::snapshot::Snapshot;
 
 /// Turns the names of a command into ids. `None` if the configuration lacks one of them.

@@ -4,7 +4,7 @@ use super::requests;
 use super::row::{Condition, Row};
 use crate::base::service::Obstacle;
 use crate::cluster::services::ServiceRefused;
-use crate::ui::request::ServiceCommand;
+use crate::ui::input::request::ServiceCommand;
 use crate::ui::snapshot::Snapshot;
 
 /// A number of rgmanager, and its words. Results were negative there, and appear here as the exit codes that they gave.

@@ -13,9 +13,10 @@ use quorate::config::Cluster;
 use quorate::config::build::Loopback;
 use quorate::heuristics::Tracker;
 use quorate::ui::console::{Console, OUTPUT_BYTES};
+use quorate::ui::input::query::{Query, SocketQuery};
+use quorate::ui::input::usage;
 use quorate::ui::password::Secret;
-use quorate::ui::query::{Query, SocketQuery};
-use quorate::ui::{AgentEvent, AgentInfo, Form, Memory, Pace, ServiceInfo, Snapshot, Topic, answer, usage};
+use quorate::ui::{AgentEvent, AgentInfo, Form, Memory, Pace, ServiceInfo, Snapshot, Topic, answer};
 
 use crate::input::Input;
 use crate::values::node_id;

@@ -17,7 +17,7 @@ use quorate::base::{Incarnation, NodeId};
 use quorate::disk::signature::{PROBE_BYTES, Signature, at_start};
 use quorate::drv::disk::emu::EmuDisk;
 use quorate::drv::os::{boot, clock};
-use quorate::ui::query::SocketQuery;
+use quorate::ui::input::query::SocketQuery;
 use rustix::fs::OFlags;
 
 use crate::stamp::{self, Stamp};

@@ -10,7 +10,7 @@ use quorate::api::report::ConfigStatus;
 use quorate::api::{Client, Reply, State, attachment};
 use quorate::cluster::Settings;
 use quorate::config::{Cluster, schema};
-use quorate::ui::query::{SocketQuery, Terms};
+use quorate::ui::input::query::{SocketQuery, Terms};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::lab::{Lab, tolerate_stalls};

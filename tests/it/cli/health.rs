@@ -14,9 +14,10 @@ use quorate::config::{Address, Hook};
 use quorate::disk::NodeFlags;
 use quorate::health::{Facts, HostState, Onsets, Severity, Subjects, Trouble, assess, state};
 use quorate::ui::health::{Verdict, facts};
+use quorate::ui::messages::remedies;
 use quorate::ui::render::render;
 use quorate::ui::snapshot::Leaving;
-use quorate::ui::{AgentInfo, Form, Snapshot, Topic, answer, remedies};
+use quorate::ui::{AgentInfo, Form, Snapshot, Topic, answer};
 
 use super::service_texts::{CRASHED, Edit, MISSING, REFUSED, TOO_SMALL, UNANSWERED, World};
 use crate::support::lab::{Lab, tolerate_stalls};

@@ -7,10 +7,11 @@ use quorate::cluster::requests::RequestRefused;
 use quorate::cluster::status::Status;
 use quorate::config::Mount;
 use quorate::ui::console::Console;
-use quorate::ui::query::Query;
+use quorate::ui::input::query::Query;
+use quorate::ui::input::usage;
 use quorate::ui::render::render;
 use quorate::ui::snapshot::Leaving;
-use quorate::ui::{AgentInfo, Form, Snapshot, Topic, answer, usage};
+use quorate::ui::{AgentInfo, Form, Snapshot, Topic, answer};
 
 use crate::support::scene::{self, active, blocked, cluster, set, view_id, with};
 use crate::support::text::{fits, golden};

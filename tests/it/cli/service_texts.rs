@@ -3,9 +3,8 @@
 use std::fmt::Write;
 
 use quorate::agent::operator::event_log::EventLog;
-use quorate::api::Reply;
 use quorate::api::State::{self as Progress, Done, Failed, Waiting};
-use quorate::api::{Exit, socket};
+use quorate::api::{Exit, Reply, socket};
 use quorate::base::directives::{Amendment, ServiceRequest, Verb};
 use quorate::base::service::{Failure, Fault, Finding, Obstacle, OnStuck, Operation, Plan, ServiceReport, State};
 use quorate::base::trace::Ring;
@@ -18,10 +17,10 @@ use quorate::cluster::status::{NodeStatus, Stage, Status};
 use quorate::cluster::trace::{ServiceEvent, Trace};
 use quorate::config::service::{Kind, Resources, Service, Services};
 use quorate::config::{Cluster, Node, hook, schema};
+use quorate::ui::input::query::Query;
+use quorate::ui::input::request::ServiceName;
 use quorate::ui::level::kind_of;
 use quorate::ui::messages::WithNames;
-use quorate::ui::query::Query;
-use quorate::ui::request::ServiceName;
 use quorate::ui::services::losses::NamedLoss;
 use quorate::ui::{AgentEvent, AgentInfo, ServiceInfo, Snapshot, answer};
 use quorate::wire::ServicesReport;
@@ -395,10 +394,13 @@ fn every_situation_is_explained() {
         writeln!(text, "== {title}\n{}", status.lines().find(|line| line.starts_with("Services:")).unwrap()).unwrap();
         text.extend(status.split_inclusive('\n').nth(1).filter(|line| line.starts_with("Services NOT")));
         for line in ["services"].iter().chain(*lines) {
-            if !matches!(quorate::ui::query::SocketQuery::parse(line), quorate::ui::query::SocketQuery::Console(_)) {
+            if !matches!(
+                quorate::ui::input::query::SocketQuery::parse(line),
+                quorate::ui::input::query::SocketQuery::Console(_)
+            ) {
                 let reply: Reply<serde_json::Value> = world.with_snapshot(|snapshot| scene::reply(line, snapshot));
                 let value = reply.value.map(|value| format!(", {value}")).unwrap_or_default();
-                let out = &mut quorate::ui::wrap::Wrap::new(&mut text, 4);
+                let out = &mut quorate::ui::text::wrap::Wrap::new(&mut text, 4);
                 writeln!(out, "> {line} ({}{value})\n{}", reply.state.as_str(), reply.text.trim_end()).unwrap();
                 continue;
             }

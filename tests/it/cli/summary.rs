@@ -8,7 +8,7 @@ use quorate::cluster::status::{Stage, Status, Waiting};
 use quorate::cluster::trace::{ServiceEvent, Trace};
 use quorate::disk::NodeFlags;
 use quorate::scsi::PrError;
-use quorate::ui::date::WallClock;
+use quorate::ui::text::date::WallClock;
 use quorate::ui::{AgentEvent, AgentInfo, Snapshot, answer};
 use serde_json::Value;
 

@@ -7,8 +7,8 @@ use quorate::base::{ConfigStamp, DiskSet, NodeSet};
 use quorate::config::Cluster;
 use quorate::scsi::paths::PathCount;
 use quorate::ui::console::{PAGER_MS_MAX, WATCH_MS};
-use quorate::ui::query::Query;
-use quorate::ui::request::{ApplyCommand, FilePath, NodeName, Request, Word};
+use quorate::ui::input::query::Query;
+use quorate::ui::input::request::{ApplyCommand, FilePath, NodeName, Request, Word};
 use quorate::ui::snapshot::DiskInfo;
 use quorate::ui::{AgentInfo, Form, Snapshot, Topic, answer};
 

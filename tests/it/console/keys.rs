@@ -3,8 +3,8 @@
 use quorate::base::NodeId;
 use quorate::config::Cluster;
 use quorate::ui::console::Console;
-use quorate::ui::query::Query;
-use quorate::ui::request::{NodeName, Request};
+use quorate::ui::input::query::Query;
+use quorate::ui::input::request::{NodeName, Request};
 use quorate::ui::{Form, Topic};
 
 use crate::support::scene::{active, cluster, with};

@@ -3,8 +3,8 @@
 use std::fmt::Write as _;
 
 use quorate::ui::console::{Console, LINE_BYTES_MAX, OUTPUT_BYTES};
+use quorate::ui::input::query::Query;
 use quorate::ui::password::Secret;
-use quorate::ui::query::Query;
 use quorate::ui::{Form, Topic};
 
 use crate::support::samples::Noise;

@@ -1,8 +1,8 @@
 //! Consoles with a password: login, delays after a wrong one, and logout.
 
 use quorate::ui::console::{PAGER_MS_MAX, WATCH_MS, WRONG_MS_MAX};
+use quorate::ui::input::query::Query;
 use quorate::ui::password::{PASSWORD_BYTES_MAX, Secret};
-use quorate::ui::query::Query;
 use quorate::ui::{Form, Topic};
 
 use crate::support::session::{Session, in_session};

@@ -6,8 +6,8 @@ use std::process::{Command, Stdio};
 use quorate::base::limits::BLOB_BYTES_MAX;
 use quorate::config::blob;
 use quorate::ui::console::Console;
-use quorate::ui::query::Query;
-use quorate::ui::request::Request;
+use quorate::ui::input::query::Query;
+use quorate::ui::input::request::Request;
 
 use crate::support::scene::{active, cluster, with};
 use crate::support::text::unwrapped;

@@ -8,14 +8,14 @@ use std::path::Path;
 
 use quorate::cli;
 use quorate::ui::console::Console;
-use quorate::ui::query::Query;
-use quorate::ui::usage;
+use quorate::ui::input::query::Query;
+use quorate::ui::input::usage;
 
 /// First words in the agent's messages that are keys of the configuration, arguments, or other programs.
 const NO_COMMANDS: &str = "ansi apart_from base64 chattr dlm dlm_tool dmesg dumb echo fsck journalctl json length \
     lsblk multipath multipathd options port previous_key systemctl type vgchange";
 /// Files whose messages are about the console only.
-const CONSOLE_FILES: [&str; 2] = ["src/ui/usage.rs", "src/ui/console/"];
+const CONSOLE_FILES: [&str; 2] = ["src/ui/input/usage.rs", "src/ui/console/"];
 
 /// Calls `each` with the file and the text of everything in backticks, except in comments and unit tests.
 fn quoted(path: &Path, each: &mut dyn FnMut(&str, &str)) {

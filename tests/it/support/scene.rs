@@ -367,7 +367,7 @@ pub fn with_plocks<T>(
         installed: None,
         lasting: quorate::health::Subjects::ALL,
         now_ms: 95_250,
-        clock: quorate::ui::date::WallClock { boot_unix_ms: Some(1_795_361_350_000), offset_s: 0 },
+        clock: quorate::ui::text::date::WallClock { boot_unix_ms: Some(1_795_361_350_000), offset_s: 0 },
         uptime_ms: 93_784_000,
         cpu_ms: 93_784,
         memory,

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use quorate::ui::Snapshot;
 use quorate::ui::console::Console;
-use quorate::ui::query::Query;
+use quorate::ui::input::query::Query;
 
 use crate::support::scene::{active, cluster, in_image};
 use crate::support::text::golden;

@@ -4,7 +4,7 @@ use std::fmt::{Display, Write};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use quorate::ui::wrap::Wrap;
+use quorate::ui::text::wrap::Wrap;
 
 /// The column at which the text of an action or an observation begins.
 const TEXT_COLUMN: usize = 16;

@@ -23,7 +23,7 @@ pub const SUBJECTS: &[Subject] = &[
     },
     Subject {
         name: "parsers",
-        paths: "src/config/ src/disk/ src/scsi/ src/wire/ src/ui/console/ src/ui/query tests/fuzz/ \
+        paths: "src/config/ src/disk/ src/scsi/ src/wire/ src/ui/console/ src/ui/input/query tests/fuzz/ \
                 tests/system/src/local/releases",
         tests: "fuzz local::releases",
     },

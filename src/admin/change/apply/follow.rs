@@ -9,7 +9,7 @@ use crate::api::report::{ConfigStatus, Outdated, Services};
 use crate::api::{Client, Exit, Failure, Reply, State};
 use crate::base::ConfigStamp;
 use crate::config::Revision;
-use crate::ui::query::SocketQuery;
+use crate::ui::input::query::SocketQuery;
 
 /// A member that lacks the configuration for this long has probably refused it.
 const REFUSED_AFTER: Duration = Duration::from_secs(3);

@@ -1,7 +1,7 @@
 //! Hands a configuration to an agent of 0.2.0, which takes it in pieces and knows no base. Every upgrade meets one.
 
 use crate::api::{Client, Exit, Failure, Reply, State};
-use crate::ui::query::{SocketQuery, Terms};
+use crate::ui::input::query::{SocketQuery, Terms};
 
 /// In hex digits, a piece must fit into one request.
 const PIECE_BYTES: usize = 100;

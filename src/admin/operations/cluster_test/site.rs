@@ -18,7 +18,7 @@ use crate::base::{CRC32C, Key, NodeId};
 use crate::config::Cluster;
 use crate::config::mount::uses_dlm;
 use crate::config::service::Kind;
-use crate::ui::query::SocketQuery;
+use crate::ui::input::query::SocketQuery;
 
 /// The directory of the test's files, at the top of the tested file system.
 pub const DIRECTORY: &str = ".quorate-test";

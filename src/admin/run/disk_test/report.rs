@@ -4,9 +4,9 @@ use std::fmt::{self, Write};
 
 use super::trials::{Findings, TRIALS};
 use crate::config::defaults::QUEUED_WRITES_MS;
-use crate::ui::json::Json;
 use crate::ui::render::SCHEMA;
-use crate::ui::wrap::Wrap;
+use crate::ui::text::json::Json;
+use crate::ui::text::wrap::Wrap;
 
 /// The result of a check that ran to its end.
 #[derive(Debug)]

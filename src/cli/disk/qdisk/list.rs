@@ -8,8 +8,8 @@ use super::area::Area;
 use super::reader::ReadError;
 use super::survey::{Kind, utc, uuid};
 use crate::drv::disk::scan::{self, Carrier, TwoDisks};
-use crate::ui::json::Json;
-use crate::ui::wrap::Wrap;
+use crate::ui::text::json::Json;
+use crate::ui::text::wrap::Wrap;
 
 /// Version of the JSON of `list` and `show`.
 pub(super) const SCHEMA: u32 = 1;

@@ -12,9 +12,9 @@ use crate::base::limits::NODES_MAX;
 use crate::base::{ConfigStamp, NodeId, NodeSet};
 use crate::disk::foreign::{self, RhcsNode, SbdSlot};
 use crate::disk::{Image, Slot, SlotRead};
-use crate::ui::json::Json;
 use crate::ui::messages;
-use crate::ui::wrap::Wrap;
+use crate::ui::text::json::Json;
+use crate::ui::text::wrap::Wrap;
 
 /// Number of reads in one disk interval. More reads make the ages more precise.
 const READS_PER_INTERVAL: u32 = 4;

@@ -7,7 +7,7 @@ use crate::disk::record::{RecordError, first_record};
 use crate::disk::signature::at_start;
 use crate::disk::slot::{Owner, Trust};
 use crate::disk::{Header, Image, SlotRead, Unit, foreign, header};
-use crate::ui::date::Date;
+use crate::ui::text::date::Date;
 
 /// The kind of a quorum disk.
 #[derive(Debug, Clone, PartialEq, Eq)]

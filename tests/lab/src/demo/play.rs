@@ -7,7 +7,7 @@ use quorate::api::reply::Events;
 use quorate::cli::control::shell::{ConsoleCommand, Follow};
 use quorate::drv::os::clock::boottime_ms;
 use quorate::ui::console::Console;
-use quorate::ui::query::{Query, SocketQuery};
+use quorate::ui::input::query::{Query, SocketQuery};
 
 use super::TIMEOUT;
 use super::screen::{CTRL_C, Input, Screen};

@@ -7,7 +7,7 @@ use std::sync::{LazyLock, Mutex};
 
 use anyhow::{Context, Result, ensure};
 use quorate::drv::os::terminal::{self, Input, Terminal};
-use quorate::ui::wrap::Wrap;
+use quorate::ui::text::wrap::Wrap;
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
 /// Ctrl-], as in telnet and virsh.

@@ -6,11 +6,12 @@ use heapless::Vec;
 
 use super::rhcs::{FIELDS_MAX, Field, NodeOptions, RhcsQuery, TypedName};
 use crate::health::Trouble;
-use crate::ui::getopt::{Part, Parts};
-use crate::ui::request::{NodeName, Request, ServiceCommand};
-use crate::ui::topic::{Form, Topic};
-use crate::ui::usage::{self, Kind, Usage};
-use crate::ui::{declined, remedies, words};
+use crate::ui::input::getopt::{Part, Parts};
+use crate::ui::input::request::{NodeName, Request, ServiceCommand};
+use crate::ui::input::topic::{Form, Topic};
+use crate::ui::input::usage::{self, Kind, Usage};
+use crate::ui::input::{declined, words};
+use crate::ui::messages::remedies;
 
 /// A typed line.
 #[derive(Debug, Clone, PartialEq, Eq)]

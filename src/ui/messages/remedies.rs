@@ -2,9 +2,9 @@
 
 use core::fmt::{self, Write};
 
-use super::wrap::Wrap;
 use crate::base::nearest::nearest;
 use crate::health::Trouble;
+use crate::ui::text::wrap::Wrap;
 
 /// The remedy of a kind of reason.
 pub struct Remedy {

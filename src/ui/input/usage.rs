@@ -4,8 +4,8 @@ use core::fmt::{self, Display, Formatter, Write};
 
 use super::topic::Topic;
 use super::words;
-use super::wrap::Wrap;
 use crate::base::nearest::nearest;
+use crate::ui::text::wrap::Wrap;
 
 /// The effect of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use super::rhcs::{RhcsQuery, TypedName};
 use super::typed::Query;
 use crate::base::ConfigStamp;
 use crate::config::Revision;
-use crate::ui::request::{DiskName, NodeName, ServiceCommand};
+use crate::ui::input::request::{DiskName, NodeName, ServiceCommand};
 
 /// One line from a client. All but `Console` are answered with an `api::Reply`, whose value is named here, if any.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -288,8 +288,8 @@ impl Display for SocketQuery<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ui::request::LINES;
-    use crate::ui::topic::{Form, Topic};
+    use crate::ui::input::request::LINES;
+    use crate::ui::input::topic::{Form, Topic};
 
     const READ: [&str; 28] = [
         "status",

@@ -31,8 +31,8 @@ impl<T: Display> Display for Printable<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ui::json::Json;
-    use crate::ui::wrap::Wrap;
+    use crate::ui::text::json::Json;
+    use crate::ui::text::wrap::Wrap;
 
     #[test]
     fn no_outlet_passes_an_escape_sequence() {
