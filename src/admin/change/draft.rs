@@ -2,7 +2,7 @@
 
 use super::base::Base;
 use super::version::{self, Claim, Standing};
-use super::{dropped, format, texts, wwids};
+use super::{dropped, format, texts};
 use crate::admin::machines::step::Plan;
 use crate::admin::machines::survey::{Survey, digest};
 use crate::admin::prepare::goal::Goal;
@@ -49,19 +49,13 @@ impl Draft {
             if texts::is_same_wording(&goal.source.0, &base.text) && next.format <= base.cluster.format {
                 next.clone_from(&base.cluster);
             }
-            let nodes = machines.iter().filter(|machine| machine.has("member")).find_map(Survey::nodes);
-            let sentence = if self.is_fixed {
-                format::admit(&base.cluster, &next, nodes.as_ref(), is_off)
-            } else {
-                format::choose(&base.cluster, &mut next, nodes.as_ref(), is_off)
-            };
-            match sentence {
-                Ok(sentence) => sentence.into_iter().for_each(|sentence| plan.warn(sentence)),
+            let members = || machines.iter().filter(|machine| machine.has("member"));
+            let keys = members().find_map(|machine| serde_json::from_str(machine.one("data-disks")).ok());
+            let known = format::Known { nodes: members().find_map(Survey::nodes), keys, is_off };
+            match known.settle(&base.cluster, &mut next, self.is_fixed) {
+                Ok(sentences) => sentences.into_iter().for_each(|sentence| plan.warn(sentence)),
                 Err(why) => plan.refuse(format!("{}: {why}", self.name)),
             }
-            let mut members = machines.iter().filter(|machine| machine.has("member"));
-            let keys = members.find_map(|machine| serde_json::from_str(machine.one("data-disks")).ok());
-            wwids::remember_given_up(&base.cluster, &mut next, keys.as_ref()).into_iter().for_each(|it| plan.warn(it));
             next.version = base.revision.version;
             is_active = next == base.cluster;
             goal.base = Some((base.revision, base.cluster.clone()));

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::wwids;
 use crate::admin::text::edit::edit;
-use crate::api::report::Nodes;
+use crate::api::report::{Keys, Nodes};
 use crate::base::limits::BLOB_BYTES_MAX;
 use crate::config::{Cluster, Format, blob};
 
@@ -48,6 +48,27 @@ impl Census {
         (!self.silent.is_empty()).then(|| {
             format!("quorate 0.2 may be installed on {silent}. Start quorate there, or if it is off, add `{options}`.")
         })
+    }
+}
+
+/// The facts that a running cluster adds to a change. A stopped one has none.
+pub struct Known<'a> {
+    /// The nodes, with the versions of their agents.
+    pub nodes: Option<Nodes>,
+    /// The data disks, with their roles.
+    pub keys: Option<Keys>,
+    /// The nodes that are off, by the operator's word.
+    pub is_off: &'a [String],
+}
+
+impl Known<'_> {
+    /// Completes `next`, unless its bytes are fixed. Returns the plan's sentences.
+    pub fn settle(&self, base: &Cluster, next: &mut Cluster, is_fixed: bool) -> Result<Vec<String>, String> {
+        if is_fixed {
+            return Ok(admit(base, next, self.nodes.as_ref(), self.is_off)?.into_iter().collect());
+        }
+        let format = choose(base, next, self.nodes.as_ref(), self.is_off)?;
+        Ok(format.into_iter().chain(wwids::remember_given_up(base, next, self.keys.as_ref())).collect())
     }
 }
 

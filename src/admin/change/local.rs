@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::apply::{Offer, Review};
 use super::base::{self, ANSWER_WITHIN};
 use super::version::{self, Claim, Standing};
-use super::{format, running, texts, wwids};
+use super::{format, running, texts};
 use crate::admin::text::file::{self, Loaded};
 use crate::admin::text::load::{load_and_warn, warn_of_mistakes};
 use crate::admin::voice::{self, remark, say};
@@ -144,15 +144,9 @@ impl Apply {
             _ => Claim::Fixed(next.version),
         };
         if let Ok(running) = running::fetch(agent, Some(&next)) {
-            let nodes = agent.report().ok();
-            let sentence = match claim {
-                Claim::Fixed(_) => format::admit(&running, &next, nodes.as_ref(), &self.is_off),
-                _ => format::choose(&running, &mut next, nodes.as_ref(), &self.is_off),
-            };
-            sentence.map_err(refuse)?.iter().for_each(say);
-            if !matches!(claim, Claim::Fixed(_)) {
-                wwids::remember_given_up(&running, &mut next, agent.report().ok().as_ref()).iter().for_each(say);
-            }
+            let known = format::Known { nodes: agent.report().ok(), keys: agent.report().ok(), is_off: &self.is_off };
+            let is_fixed = matches!(claim, Claim::Fixed(_));
+            known.settle(&running, &mut next, is_fixed).map_err(refuse)?.iter().for_each(say);
         }
         let as_active = file::encode(&self.file, &Cluster { version: active, ..(*next).clone() })?;
         let standing = Standing {
