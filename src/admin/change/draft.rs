@@ -1,4 +1,4 @@
-//! Turns a text into the next configuration of a cluster, without any I/O.
+//! Turns a text into the next configuration of a cluster. Its only I/O is to read the WWIDs of this machine's disks.
 
 use super::base::Base;
 use super::version::{self, Claim, Standing};
@@ -91,7 +91,7 @@ impl Draft {
         }
     }
 
-    /// A file is not stale if all changes since its version were taken back, or its own was.
+    /// A file whose version was taken back, or whose base has been restored, builds on the active version.
     fn claim(&self, text: &str, written: u32, machines: &[Survey]) -> Claim {
         if self.is_fixed {
             return Claim::Fixed(written);

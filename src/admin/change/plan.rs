@@ -105,7 +105,7 @@ impl<'a> Change<'a> {
             }
             (machine.has("member") && node_of(self.cluster, machine).is_some()).then_some(command)
         });
-        // A machine gets the secret only once the cluster has taken that machine.
+        // A joining machine gets the text, with its secret, only after the cluster has accepted that machine.
         self.store(&|machine| !machine.config.is_empty() && !is_old(machine), plan);
         let text = format!("Apply version {} to the running cluster", self.cluster.version);
         plan.on(proposer, &text, Action::Propose, format!("quorate config {apply} --yes"));

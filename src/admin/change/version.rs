@@ -11,7 +11,7 @@ use crate::admin::text::edit::{edit, set_value};
 use crate::admin::text::file::{self, Loaded};
 use crate::api::{Exit, Failure};
 
-/// The highest version that can be chosen. Those above it are left for the changes that follow.
+/// The highest version that a file may ask for, so that later changes cannot run out of numbers.
 const CHOSEN_MAX: u32 = 1 << 31;
 
 /// The meaning of a file's own number.

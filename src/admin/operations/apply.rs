@@ -73,7 +73,7 @@ fn run(mut wishes: Wishes, options: &Apply) -> Result<Ending, Failure> {
     let ending = wishes.set_up(Some(&given), &mut goal)?;
     let has_succeeded = ending.0 == Exit::Ok && !options.dry_run;
     let installed = goal.cluster.as_ref().filter(|_| has_succeeded).map(|cluster| cluster.version);
-    // The installation has seen to cluster.toml.
+    // The installation has updated cluster.toml already.
     if let (Some(text), Some(version)) = (&given.loaded.text, goal.settled_version.or(installed))
         && !is_draft(path)
         && let Err((_, why)) = version::write_back(path, text, &version::set(&goal.source.0, version))

@@ -1,4 +1,5 @@
-//! `quorate node`, `disk`, `fs` and `cluster`: one command for each thing that an administrator does.
+//! `quorate setup`, `config apply`, `service`, `node`, `disk`, `fs` and `cluster`: one command for each thing
+//! that an administrator does.
 //!
 //! Each command surveys all nodes (`session`), makes a plan from what is still missing, and carries it out as setup
 //! does. So a command that was interrupted is simply repeated. Those that change the configuration edit its text in

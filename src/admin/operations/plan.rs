@@ -1,4 +1,4 @@
-//! From surveys and choices to problems and steps, without any I/O. A step is planned only where the survey shows
+//! From surveys and choices to problems and steps. A step is planned only where the survey shows
 //! that its result is missing, so a second run continues the first.
 
 use crate::admin::change::draft::Draft;

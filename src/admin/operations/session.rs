@@ -113,7 +113,7 @@ pub(crate) struct Session {
     goal: Goal,
     /// The plan is that of a change of the configuration.
     is_change: bool,
-    /// A failure only keeps the configuration from being changed.
+    /// The active configuration. An error matters only to the commands that change it.
     base: Result<Option<Base>, Failure>,
 }
 

@@ -1,7 +1,7 @@
 //! `quorate setup` and `quorate config new`.
 //!
-//! A run surveys the machines without changing them (`hosts`, `survey`, `probe`), derives problems and steps from that
-//! (`plan`), and carries out the steps (`run`). It keeps no state but the configuration itself.
+//! A run surveys the machines without changing them (`machines`), derives problems and steps from that (`plan`), and
+//! carries out the steps (`run::steps`). It keeps no state but the configuration itself.
 
 use std::fs;
 use std::path::Path;
