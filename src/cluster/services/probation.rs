@@ -86,6 +86,8 @@ pub enum Exception {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Watched {
     id: ServiceId,
+    /// The service that has to run: itself, or the one that continues it under a new name.
+    heir: ServiceId,
     left_ms: u64,
     /// The nodes that count give-ups from before the change.
     with_old_failures: NodeSet,
@@ -115,8 +117,10 @@ impl Probation {
             }
             let is_left_alone = is_left_alone(service, before);
             if !is_left_alone && checked_owner(service, before).is_some() {
+                let is_renamed = |new: &&ServiceSpec| before.index(new.id).is_none() && new.shares_a_resource(old);
+                let heir = new.or_else(|| next.iter().find(is_renamed));
                 // Cannot fail, because there are no more services than that.
-                let _ = probation.services.push(Watched::new(service, new, before));
+                let _ = probation.services.push(Watched::new(service, heir, before));
             } else if new.is_none() {
                 probation.exception = Some(Exception::RemovesIdle(old.id));
             } else if !is_left_alone {
@@ -169,8 +173,8 @@ impl Probation {
         let new_request = overview.view.directives.last.filter(|last| Some(*last) != self.last_request);
         let typed = new_request.map(|last| last.request).filter(|request| request.verb.forgets_failures());
         self.services.retain(|watched| {
-            let is_named = typed.is_some_and(|request| request.service == watched.id);
-            !is_named && !overview.index(watched.id).is_some_and(|service| is_left_alone(service, overview))
+            let is_named = typed.is_some_and(|request| request.service == watched.heir);
+            !is_named && !overview.index(watched.heir).is_some_and(|service| is_left_alone(service, overview))
         });
     }
 
@@ -199,6 +203,7 @@ impl Watched {
         let has_given_up = |node: &NodeId| before.report(service, *node).give_ups > 0;
         Watched {
             id: before.specs[service].id,
+            heir: new.map_or(before.specs[service].id, |new| new.id),
             left_ms: stop_ms + ATTEMPTS * attempt_ms + SLACK_MS,
             with_old_failures: before.view.members.iter().filter(has_given_up).collect(),
         }
@@ -206,7 +211,7 @@ impl Watched {
 
     /// Its standing by the latest reports. The time counts only while it is trying.
     fn follow(&mut self, elapsed_ms: u64, overview: &Overview<'_>) -> Standing {
-        let service = overview.index(self.id);
+        let service = overview.index(self.heir);
         let stuck = overview.all_outdated().find(|(_, old)| *old == (self.id, State::Stuck));
         let standing = match (stuck, service) {
             (Some((node, _)), _) => Standing::Failed(Cause::Stuck(node)),

@@ -188,6 +188,27 @@ fn a_change_after_which_a_service_cannot_start_is_taken_back() {
 }
 
 #[test]
+fn a_rename_after_which_the_service_cannot_start_is_taken_back() {
+    if !inside(ALLOWS_SCRIPT) {
+        return;
+    }
+    let (lab, _agents) = running_db("renamed");
+    // The port stays, and so tells that this is the same service.
+    let named = |version: u32, name: &str, mode: &str| {
+        let script = lab.dir.join("script");
+        let program = format!("{{ kind = 'program', program = '/bin/sh', arguments = [{script:?}, '{mode}'] }}");
+        let service = format!("[[service]]\nname = '{name}'\nresource = [{{ kind = 'port', port = 8001 }}, {program}]");
+        let text = fs::read_to_string("configs/five-node.toml").unwrap() + &service;
+        Cluster { version, services: schema::text::cluster(&text).unwrap().services, ..lab.cluster.clone() }
+    };
+    assert_eq!(apply(&lab, &named(2, "db", "first"), &[]).0, Some(0));
+    let (code, printed) = apply(&lab, &named(3, "sql", "typo"), &[]);
+    assert!(code == Some(1) && printed.contains("was taken back"), "{printed}");
+    assert_eq!(lab.quorate(1, &["wait", "--service", "db"]).0, Some(0));
+    assert_eq!((status(&lab, 1).active.version, modes(&lab).as_str()), (4, "first\n"));
+}
+
+#[test]
 fn a_change_is_taken_back_without_a_command_that_waits() {
     if !inside(ALLOWS_SCRIPT) {
         return;
