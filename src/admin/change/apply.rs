@@ -6,7 +6,7 @@ mod upload;
 use std::path::Path;
 
 use self::follow::{Effects, Follower};
-use super::preview::{affected, missing_resources, preview};
+use super::preview::{affected, missing_resources, preview, renames_that_start};
 use super::{disks, heuristics, running};
 use crate::admin::text::difference::Changes;
 use crate::admin::text::mount_options;
@@ -70,7 +70,9 @@ impl Offer<'_> {
         let present = if running.services.is_empty() { Services::default() } else { agent.report()? };
         preview(&running, cluster, &present).iter().for_each(say);
         if !running.services.is_empty() {
-            self.refuse_losses(&missing_resources(&running, cluster, &present, &agent.report()?))?;
+            let nodes = agent.report()?;
+            self.refuse_losses(&missing_resources(&running, cluster, &present, &nodes))?;
+            self.refuse_losses(&renames_that_start(&running, cluster, &present, &nodes))?;
             self.check_services()?.iter().for_each(say);
             if running.services != cluster.services && self.is_for_old_agent()? {
                 say("This node's agent is of version 0.2.0, and does not take the change back if a service fails.");

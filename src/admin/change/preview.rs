@@ -5,8 +5,8 @@ use std::process::Command;
 
 use crate::api::report::{Nodes, ServiceState, Services};
 use crate::cluster::services::spec::ServiceSpec;
-use crate::config::Cluster;
 use crate::config::service::{Kind, Required, Resource, Service, in_network};
+use crate::config::{Cluster, Format};
 use crate::drv::net::rtnetlink;
 use crate::resource::{ocf, required};
 use crate::ui::messages::Plain;
@@ -70,6 +70,20 @@ pub(crate) fn affected(
         };
         Some((new.name.to_string(), effect))
     })
+}
+
+/// A sentence for each stopped service that a coordinator of quorate 0.2 would start under its new name.
+pub fn renames_that_start(running: &Cluster, next: &Cluster, present: &Services, nodes: &Nodes) -> Vec<String> {
+    let is_old = |version: &String| !Format::Three.is_read_by(version);
+    let Some(old) = nodes.machines().find(|node| node.version.as_ref().is_some_and(is_old)) else { return Vec::new() };
+    let stopped = next.services.iter().filter_map(|new| stopped_forerunner(&new, running, next, present));
+    let sentence = |service: Service| {
+        format!(
+            "The agent of {} would start the stopped service {} under its new name. Upgrade it.",
+            old.name, service.name
+        )
+    };
+    stopped.map(sentence).collect()
 }
 
 /// The stopped service that a new one continues under another name. `cluster::services::renames` has the rule.

@@ -254,10 +254,6 @@ fn check_rename(machines: &[Survey], [old, new]: [(&Service, &Cluster); 2]) -> R
     if state.enabled {
         return Ok(());
     }
-    let is_old = |machine: &Survey| machine.running().is_some_and(|agent| agent.revision.is_none());
-    if let Some(names) = names(machines, &is_old) {
-        return Err(format!("The agent of {names} would start the stopped service under its new name. Upgrade it."));
-    }
     if !ServiceSpec::of(new.0, new.1).shares_a_resource(&ServiceSpec::of(old.0, old.1)) {
         return Err(format!(
             "With a new name and none of its resources, the stopped service {name} would start as a new one. Rename \
