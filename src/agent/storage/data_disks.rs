@@ -104,9 +104,9 @@ impl DataDisks {
         self.given_up = cluster.given_up.clone().unwrap_or_default();
     }
 
-    /// The WWID of the disk with this index, if this agent has registered on it.
+    /// The WWID of the disk with this index, if this agent has registered on it. It is empty if the disk has none.
     pub fn wwid(&self, index: usize) -> Option<&str> {
-        self.wwids[index].as_deref().filter(|_| self.present.contains(index))?.strip_prefix("wwid:")
+        self.wwids[index].as_deref().filter(|_| self.present.contains(index)).map(|name| name.trim_prefix("wwid:"))
     }
 
     /// The indices in `given_up` of the disks that have to be cut off. A disk that the core still has is left to it.
@@ -210,7 +210,7 @@ impl DataDisks {
             let disk = |index: usize| Disk {
                 index,
                 name: self.infos[index].device.as_str().into(),
-                wwid: self.wwids[index].clone(),
+                wwid: self.wwids[index].clone().filter(|name| !name.is_empty()),
             };
             let results = withdrawer.turn(now_ms, Request { config, disks }, disk, &self.inherited);
             is_news |= results.is_some();

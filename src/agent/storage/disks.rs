@@ -93,7 +93,7 @@ pub struct PrDone {
     pub has_given_up_writes: bool,
     /// After a failure, its cause on this machine, if that is known.
     pub outage: Option<Outage>,
-    /// After a REGISTER that has succeeded, the `wwid:` name of the disk.
+    /// After a REGISTER that has succeeded, the `wwid:` name of the disk. It is empty if the disk has none.
     pub registered_on: Option<Wwid>,
 }
 
@@ -141,8 +141,8 @@ pub fn start_target(
             None => directly(),
         };
         let has_registered = matches!(command, PrCommand::Register { .. }) && outcome.is_ok();
-        let found = has_registered.then(|| binding.found(multipath.as_ref())).flatten();
-        let registered_on = found.and_then(|wwid| wwid.as_str().try_into().ok());
+        let name = || binding.found(multipath.as_ref()).and_then(|wwid| wwid.as_str().try_into().ok());
+        let registered_on = has_registered.then(|| name().unwrap_or_default());
         let Some(multipath) = &mut multipath else { return PrDone { registered_on, ..PrDone::of(op, outcome) } };
         // An open map cannot be removed.
         device.take_if(|_| multipath.has_map());
