@@ -7,6 +7,7 @@ use argh::{ArgsInfo, FromArgs};
 
 use super::disk::check_disk::initiator;
 use super::disk::pr;
+use super::disk::qdisk::signed::await_signatures;
 use super::term::{finish, put_raw};
 use super::{fstab, ports, witness};
 use crate::admin::change::base::Base;
@@ -40,7 +41,8 @@ pub struct ChildCommand {
     /// DIRECTORY OPTIONS, which prints the options, for the helpers of mount(8); `guard-devices` DIRECTORY, which
     /// serves the agent; `guard-new-devices`, for udev; `unprotect-mount-points` and `lift-guards`, for the package's
     /// removal; `forget-mounts`, and `own-keys` or `clear-keys` DEVICE CLUSTER-ID, for the end of a node or a
-    /// cluster; `get-config`, `store-config` and `install-config`, which pass a configuration between nodes; or
+    /// cluster; `get-config`, `store-config` and `install-config`, which pass a configuration between nodes;
+    /// `await-signatures`, for `cluster new-secret`; or
     /// `initiator` and `ports`, which get their commands from `check-disk` and `setup`
     #[argh(positional, greedy)]
     pub args: Vec<String>,
@@ -102,6 +104,7 @@ impl ChildCommand {
             }
             ["store-config"] => return with_parcel(Parcel::store),
             ["install-config"] => return with_parcel(Parcel::install),
+            ["await-signatures"] => return with_parcel(|parcel| await_signatures(&*parcel.cluster()?).map(drop)),
             ["ports", ref arguments @ ..] => return ports::serve(arguments),
             ["has-no-keys", device] => return pr::has_no_keys(device.as_ref()),
             [task @ ("own-keys" | "clear-keys"), device, cluster] if let Ok(id) = cluster.parse() => {

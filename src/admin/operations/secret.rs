@@ -22,6 +22,11 @@ const FOR_IMAGES: &str = "/etc/quorate/next-secrets.cred";
 /// Returns the last words.
 pub fn replace(options: Options<'_>) -> Result<String, Stop> {
     let mut session = Session::open(options, &[], ("", ""))?;
+    // Its secrets may be in the record that this command would replace.
+    if let Some(pending) = session.hosts.surveys.iter().find_map(|machine| machine.running()?.staged) {
+        let why = "is pending. `quorate config status` says why, and `quorate setup` gives it up.";
+        return Err(format!("Version {} {why}", pending.version).into());
+    }
     finish_earlier_change(&mut session)?;
     let members: Vec<&Survey> = session.hosts.surveys.iter().filter(|machine| machine.has("member")).collect();
     // Only running members can sign the quorum disk again.
@@ -90,7 +95,15 @@ fn plan_with_delivery(session: &mut Session, secrets: &NextSecrets) {
         let length = blob::without_padding(&machine.config).len();
         (length > 0).then(|| format!("truncate -s {length} {INSTALLED}\n{REFRESH}"))
     });
-    plan.undo.extend(own.steps);
+    plan.undo.append(&mut own.steps);
+    // Only the old boot files have both signing keys, and the slot of a node that is off is signed again last.
+    let proposal = plan.steps.iter().position(|step| step.action == Action::Propose);
+    let reader = machines.iter().position(|machine| machine.has("member") && machine.reaches_qdisk());
+    if let Some((at, reader)) = proposal.zip(reader) {
+        let command = "quorate child await-signatures".into();
+        own.on(reader, "Wait until the quorum disk is signed again", Action::SendParcel, command);
+        plan.steps.splice(at + 1..at + 1, own.steps);
+    }
 }
 
 /// The script that takes the new text on standard input. An agent reads its file once a second.

@@ -180,6 +180,16 @@ fn a_new_secret_replaces_the_old_one() {
 }
 
 #[test]
+fn the_slot_of_a_node_that_is_off_is_signed_again_before_the_old_key_is_forgotten() {
+    let Some(Running { machines, .. }) = &running("the_slot_of_a_node_that_is_off") else { return };
+    machines.run("n2", "quorate leave --yes");
+    fs::write(machines.0.0.join("n2/login"), "echo No route to host >&2; exit 255").unwrap();
+    machines.expect("cluster new-secret --yes --is-off n2", 0, &["is signed again"]);
+    // The new agent remembers neither the old key nor that slot.
+    machines.run("n1", "quorate leave --yes --shutdown && touch /etc/start && quorate wait --active --timeout 60");
+}
+
+#[test]
 fn a_node_is_removed_and_the_last_one_runs_alone() {
     let Some(Running { machines, .. }) = &running("a_node_is_removed") else { return };
     machines.run("n2", "echo 'LABEL=a:b /a gfs2 noauto' >/etc/fstab");

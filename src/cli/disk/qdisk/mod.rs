@@ -10,6 +10,7 @@ mod list;
 mod options;
 mod reader;
 mod show;
+pub(in crate::cli) mod signed;
 mod survey;
 
 use std::fmt::Display;
