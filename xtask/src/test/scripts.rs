@@ -224,7 +224,10 @@ mod tests {
         assert!(exempt.len() <= 85, "the list has grown");
         // Without the history, only its length can be checked.
         if let Ok(released) = process::text(&mut git(paths::workspace(), &["ls-tree", "-r", "--name-only", RELEASE])) {
-            exempt.iter().for_each(|file| assert!(released.lines().any(|it| it == *file), "{file}"));
+            let renames = ["diff", "--find-renames", "--diff-filter=R", "--name-only", RELEASE, "--", "*.sh"];
+            let moved = process::text(&mut git(paths::workspace(), &renames)).unwrap();
+            let is_released = |file: &str| released.lines().chain(moved.lines()).any(|it| it == file);
+            exempt.iter().for_each(|file| assert!(is_released(file), "{file}"));
         }
     }
 }
