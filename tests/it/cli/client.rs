@@ -599,7 +599,8 @@ fn a_request_that_is_not_one_short_line_is_not_sent() {
         let (code, out, err) = quorate(&["fence", "--yes", "--socket", "nobody-listens-here", name]);
         assert!(code == Some(2) && out.is_empty() && err.contains("cannot be a node's name"), "{err}");
     }
-    let (code, out, err) = quorate(&["cman_tool", "--socket", "nobody-listens-here", "kill", "-n", &"x".repeat(300)]);
+    let long = "x".repeat(quorate::api::socket::REQUEST_BYTES_MAX);
+    let (code, out, err) = quorate(&["cman_tool", "--socket", "nobody-listens-here", "kill", "-n", &long]);
     assert!(code == Some(1) && out.is_empty() && err.contains("the request is too long"), "{err}");
 }
 
