@@ -2,11 +2,12 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
-use std::os::unix::net::UnixListener;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::{UnixListener, UnixStream};
 use std::process::Command;
 
 use quorate::api::report::CommittedView;
-use quorate::api::{Client, Exit};
+use quorate::api::{Client, Exit, attachment, socket};
 use quorate::base::ServiceId;
 use quorate::config::hook::Kinds;
 use quorate::config::service::{Kind, Resource, Resources, Service, Services};
@@ -446,9 +447,14 @@ fn start_rewording(lab: &Lab) -> String {
     let listener = UnixListener::bind(&own).unwrap();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().map_while(Result::ok) {
-            let mut line = String::new();
-            BufReader::new(&stream).read_line(&mut line).unwrap();
-            let (exit, body) = match Client::new(Some(&agent)).command(line.trim()) {
+            let (mut bytes, mut file) = ([0; socket::REQUEST_BYTES_MAX], None);
+            let length = attachment::receive(&stream, &mut bytes, &mut file).unwrap();
+            let line = str::from_utf8(&bytes[..length]).unwrap();
+            let answer = match file {
+                Some(file) => Ok((Exit::Ok, ask_with(&agent, line, file))),
+                None => Client::new(Some(&agent)).command(line.trim()),
+            };
+            let (exit, body) = match answer {
                 Ok(answer) => answer,
                 // The relay ends with its agent, for which `leave` waits.
                 Err((Exit::NoAgent, _)) => return,
@@ -464,6 +470,14 @@ fn start_rewording(lab: &Lab) -> String {
         }
     });
     own
+}
+
+/// The body of an agent's answer to a line with an attached file.
+fn ask_with(agent: &str, line: &str, file: OwnedFd) -> String {
+    let (stream, mut answer) = (UnixStream::connect(agent).unwrap(), Vec::new());
+    attachment::send(&stream, line.as_bytes(), Some(file.as_fd())).unwrap();
+    BufReader::new(stream).read_until(0, &mut answer).unwrap();
+    str::from_utf8(&answer).unwrap().split_once('\n').unwrap().1.trim_end_matches('\0').into()
 }
 
 #[test]

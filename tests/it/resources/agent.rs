@@ -399,7 +399,9 @@ fn a_changed_service_whose_script_cannot_stop_goes_on_once_it_is_forgotten() {
         let mut next = lab.cluster.clone();
         next.version += 1;
         configure(&mut next, &service(&[resource(Kind::Port(81))]));
-        assert_eq!(lab.quorate(1, &["config", "apply", "--yes", &lab.write_config("next", &next)]).0, Some(1));
+        // Without --force, the agent would take the change back.
+        let apply = ["config", "apply", "--yes", "--force", &lab.write_config("next", &next)];
+        assert_eq!(lab.quorate(1, &apply).0, Some(1));
         agent.wait_line("cannot be stopped");
         assert!(!is_open(81));
         command(&lab, &["service", "forget", "web", "--yes"]);

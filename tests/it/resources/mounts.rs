@@ -771,7 +771,7 @@ fn a_users_namespace_does_not_keep_a_mount() {
 fn setup_finds_the_users_of_a_disk() {
     isolated(|| {
         let (_, disk) = formatted("");
-        let uses = || sh("sh src/cli/setup/in-use.sh /run/absent /run/disk");
+        let uses = || sh("sh src/admin/machines/in-use.sh /run/absent /run/disk");
         assert_eq!(uses(), "");
         for (user, want) in [
             ("exec sleep 600 3<>/run/disk", "open for writing"),
