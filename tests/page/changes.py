@@ -54,8 +54,10 @@ def mistaken_line(lab, page):
     for line in "heartbeat_ms = = 200", "heartbeat_ms = 999999":
         page.type_over(EDITOR, text.replace("heartbeat_ms = 200", line))
         page.click("Show differences")
-        number = text.split("\n").index("heartbeat_ms = 200") + 1
-        assert page.mistake(EDITOR).startswith(f"Line {number}: ")
+        words = page.mistake(EDITOR)
+        # The editor merges a change that it had not seen when it opened, which may move the line.
+        number = page.value(EDITOR).split("\n").index(line) + 1
+        assert words.startswith(f"Line {number}: "), words
         selection = "const it = document.activeElement; return it.value.slice(it.selectionStart, it.selectionEnd)"
         assert page.script(selection) == line
     offsets = "return [...document.querySelectorAll('.editor :is(textarea, .numbers)')].map(it => it.scrollTop)"
