@@ -150,7 +150,7 @@ fn kept(old: &Service, new: &Service, next: &Cluster, present: &Services) -> usi
     ServiceSpec::of(old, next).common_prefix(&ServiceSpec::of(new, next))
 }
 
-/// What the owner does about a change of the resources behind the `kept` ones.
+/// Describes the effect on the owner of a change of the resources after the `kept` ones.
 fn restart(old: &Service, new: &Service, kept: usize, owner: &str) -> String {
     if kept == 0 {
         return format!("restarted, because its resources change (it runs on {owner})");

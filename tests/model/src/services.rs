@@ -38,7 +38,7 @@ struct Budget {
     renames: u8,
     /// Configurations that append a second resource, or remove it again.
     resizes: u8,
-    /// What that resource is.
+    /// The kind of that resource.
     second: Second,
     /// Repairs that an operator asks for on the node itself, at any time. If there are any, the service begins stopped.
     repairs: u8,
