@@ -122,7 +122,10 @@ pub fn await_quiet(agent: Client<'_>) -> Result<ConfigStatus, Failure> {
     let (started, mut has_said) = (Instant::now(), false);
     loop {
         let status: ConfigStatus = agent.report()?;
-        let Some(staged) = status.staged.filter(|_| started.elapsed() < SETTLES_WITHIN) else { return Ok(status) };
+        let Some(staged) = status.staged else { return Ok(status) };
+        if started.elapsed() >= SETTLES_WITHIN {
+            return Ok(status);
+        }
         if !has_said && started.elapsed() > Duration::from_secs(2) {
             remark(format_args!("Waiting for version {}, which the cluster is agreeing on.", staged.version));
             has_said = true;

@@ -130,7 +130,10 @@ impl Draft {
 
 /// Says which versions after the base a change replaces. A member's own is never among them.
 fn name_later_versions(machines: &[Survey], base: u32, plan: &mut Plan) {
-    for machine in machines.iter().filter(|_| base > 0) {
+    if base == 0 {
+        return;
+    }
+    for machine in machines {
         let (name, agent) = (machine.name(), machine.running());
         if let Some(pending) = agent.as_ref().and_then(|agent| agent.staged) {
             plan.warn(format!("Version {} is pending. This change takes its place.", pending.version));

@@ -96,7 +96,7 @@ impl Apply {
         let revision = Revision::of(cluster.version, blob);
         let numbered = text.map(|text| format::record(&version::set(text, cluster.version), cluster));
         // A later setup needs its secrets and comments. A full root disk must not prevent an urgent change, though.
-        let kept = numbered.as_deref().filter(|_| self.is_node_of_setup());
+        let kept = if self.is_node_of_setup() { numbered.as_deref() } else { None };
         let is_stored = kept.is_some_and(|text| texts::store(revision, text).is_ok());
         // The wait for the services may be interrupted, and the file would then count as stale.
         let in_file = Cell::new(text);

@@ -174,7 +174,7 @@ impl<'a> Change<'a> {
         let is_due = |machine: &Survey| is_due(machine) && !is_old(machine);
         for (text, late) in [("Build the initramfs", false), ("Prepare the start by systemd", true)] {
             plan.on_each(self.machines, text, Action::SendParcel, &|machine| {
-                self.boot_files(machine).filter(|_| is_due(machine) && system::starts_late(machine) == late)
+                if is_due(machine) && system::starts_late(machine) == late { self.boot_files(machine) } else { None }
             });
         }
         plan.on_each(self.machines, &format!("Update {SOURCE} and {TEXTS}"), Action::SendParcel, &|machine| {
@@ -201,8 +201,10 @@ impl<'a> Change<'a> {
     fn boot_files(&self, machine: &Survey) -> Option<String> {
         let mut settings = system::settings(machine);
         if machine.config.is_empty() {
-            for module in machine.all("watchdog").into_iter().filter(|_| !system::leaves_watchdog(machine)) {
-                settings += &system::append(&format!("{module} # watchdog"), "/etc/quorate/modules");
+            if !system::leaves_watchdog(machine) {
+                for module in machine.all("watchdog") {
+                    settings += &system::append(&format!("{module} # watchdog"), "/etc/quorate/modules");
+                }
             }
             settings += "systemctl enable --no-reload quorate.service\n";
         }
