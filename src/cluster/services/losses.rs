@@ -36,7 +36,7 @@ impl Overview<'_> {
     /// The first running service that the services `next` would leave down.
     pub fn first_loss(&self, next: &[ServiceSpec]) -> Option<Loss> {
         next.iter().enumerate().find_map(|(position, new)| {
-            let service = self.index(new.id)?;
+            let service = self.index(new.id).or_else(|| self.running_forerunner(new, next))?;
             let owner = self.owners(service).first()?;
             if self.stays_on(service, new, owner) {
                 return None;
@@ -46,8 +46,18 @@ impl Overview<'_> {
         })
     }
 
+    /// The running service that `next` removes, and that `new` continues under another name.
+    fn running_forerunner(&self, new: &ServiceSpec, next: &[ServiceSpec]) -> Option<usize> {
+        (0..self.specs.len()).find(|service| {
+            let old = &self.specs[*service];
+            let is_removed = next.iter().all(|kept| kept.id != old.id);
+            is_removed && new.shares_a_resource(old) && !self.owners(*service).is_empty()
+        })
+    }
+
     fn stays_on(&self, service: usize, new: &ServiceSpec, owner: NodeId) -> bool {
-        !self.specs[service].is_restarted_by(new) && new.rank(owner).is_some()
+        let old = &self.specs[service];
+        old.id == new.id && !old.is_restarted_by(new) && new.rank(owner).is_some()
     }
 
     /// A reason that keeps the service from starting on every node.

@@ -680,6 +680,11 @@ pub(super) fn s8_change_without_a_place_is_foreseen() {
     assert_eq!(why, Some(NoPlace::Unable(node(3), Obstacle::Apart(DB))));
     let apart = ServiceSpec { apart_from: quorate::base::ServiceSet::of(1), ..web(&[1]) };
     assert!(world.first_loss(node(1), &[apart, db(&[1])]).is_some(), "both move to one node");
+    carry_out(&mut world, request(Verb::Drain, 1));
+    for (listed, why) in [(1, Some(NoPlace::Unable(node(1), Obstacle::Drained))), (2, None)] {
+        let renamed = ServiceSpec { id: quorate::base::ServiceId(9), ..web(&[listed]) };
+        assert_eq!(world.first_loss(node(1), &[renamed, db(&[3, 2])]).map(|loss| loss.why), why);
+    }
 }
 
 /// S11: a `check` that has never passed is only told. Once it has passed, its failure restarts the daemon.
