@@ -2,8 +2,10 @@
 
 use core::fmt::Display;
 
+use heapless::Vec;
+
 use super::{CheckCommand, Kind, Required, Resource, Service, overlap};
-use crate::base::limits::ALL_RESOURCES_MAX;
+use crate::base::limits::{ALL_RESOURCES_MAX, RESOURCES_MAX};
 use crate::config::program::{self, printable};
 use crate::config::refusal::{CheckError, Report, bad_name, refuse};
 use crate::config::{Cluster, device, is_unicast, mount};
@@ -32,6 +34,8 @@ pub(in crate::config) fn check(cluster: &Cluster, report: &mut dyn Report) {
         if report.trusts(&"data") {
             report.note(disks(at, &service, cluster));
         }
+        // Each resource meets all others, and decoding it for each of them would hold up the agent's loop.
+        let mut kinds: Vec<Kind, RESOURCES_MAX> = Vec::new();
         for (index, whole) in service.resources.iter().enumerate() {
             let (path, kind) = (format_args!("service[{at}].resource[{}]", index + 1), &whole.kind);
             report.note(options(&path, &whole));
@@ -40,10 +44,12 @@ pub(in crate::config) fn check(cluster: &Cluster, report: &mut dyn Report) {
             report.note(overlap::with_cluster(&path, kind, cluster));
             let outcome = resource(&path, kind, cluster, report);
             report.note(outcome);
-            report.note(overlap::within_service(&path, kind, service.kinds().take(index)));
+            report.note(overlap::within_service(&path, kind, &kinds));
+            // Cannot fail, because no service has more resources than that.
+            let _ = kinds.push(whole.kind);
         }
         for other in cluster.services.iter().take(at - 1) {
-            report.note(overlap::between_services(at, &service, &other));
+            report.note(overlap::between_services(at, &kinds, &other));
         }
     }
 }

@@ -73,13 +73,9 @@ pub(super) fn with_cluster(path: &dyn Display, kind: &Kind, cluster: &Cluster) -
 }
 
 /// Checks a resource against those that its service starts before it.
-pub(super) fn within_service(
-    path: &dyn Display,
-    kind: &Kind,
-    earlier: impl Iterator<Item = Kind>,
-) -> Result<(), CheckError> {
+pub(super) fn within_service(path: &dyn Display, kind: &Kind, earlier: &[Kind]) -> Result<(), CheckError> {
     for (at, other) in (1..).zip(earlier) {
-        if let Some(key) = same(kind, &other) {
+        if let Some(key) = same(kind, other) {
             return refuse!(
                 "{path}.{key}";
                 "resource[{at}] of this service already uses this {key}";
@@ -93,7 +89,7 @@ pub(super) fn within_service(
                 "move this [[service.resource]] before the other one"
             );
         }
-        if let Some(inner) = contains(kind, &other) {
+        if let Some(inner) = contains(kind, other) {
             return refuse!(
                 "{path}";
                 "it contains {inner}, which resource[{at}] mounts before it";
@@ -104,11 +100,11 @@ pub(super) fn within_service(
     Ok(())
 }
 
-/// Checks the service at position `at` against another.
-pub(super) fn between_services(at: usize, service: &Service, other: &Service) -> Result<(), CheckError> {
+/// Checks the resources of the service at position `at` against another service.
+pub(super) fn between_services(at: usize, kinds: &[Kind], other: &Service) -> Result<(), CheckError> {
     let name = &other.name;
-    for (number, ref ours) in (1..).zip(service.kinds()) {
-        for ref theirs in other.kinds() {
+    for ref theirs in other.kinds() {
+        for (number, ours) in (1..).zip(kinds) {
             if let Some(key) = same(ours, theirs) {
                 return refuse!(
                     "service[{at}].resource[{number}].{key}";
