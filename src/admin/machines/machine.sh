@@ -90,12 +90,17 @@ ip -o address show up scope global | while read -r _ interface _ address flags; 
 	fact "address $address $interface $(permanent "${card:-${first_card:-$interface}}") $kind"
 done
 sed 's/^/mac /' /sys/class/net/*/address
+is_neighbour() {
+	ip neighbour show "$router" dev "$interface" | grep -q lladdr
+}
 { ip -4 route show default; ip -6 route show default; } |
 	sed -n 's/.*via \(inet6 \)\{0,1\}\([^ ]*\) dev \([^ ]*\).*/\2 \3/p' |
 	while read -r router interface; do
-		! ping -c 1 -W 1 -I "$interface" "$router" >/dev/null || fact "router $router"
-		! ip neighbour show "$router" dev "$interface" | grep -q lladdr ||
-			fact "gateway $router $interface"
+		# A router that ignores pings costs a second, and only a new cluster gets a heuristic.
+		if [ ! -s /etc/quorate/config ] || ! is_neighbour; then
+			! ping -c 1 -W 1 -I "$interface" "$router" >/dev/null || fact "router $router"
+		fi
+		! is_neighbour || fact "gateway $router $interface"
 	done
 
 watchdog=/sys/class/watchdog/watchdog0
