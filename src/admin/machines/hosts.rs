@@ -204,9 +204,8 @@ impl Hosts {
     /// Returns why machines could not be added. `are_named`: the operator has typed these names.
     fn add(&mut self, hosts: &[String], are_named: bool) -> Vec<NoAccess> {
         let (mut links, mut failures) = (Vec::new(), Vec::new());
-        // One after the other, since each may ask for a password.
-        for host in hosts {
-            match Machine::connect(host).map(|link| self.lock(link)) {
+        for login in Machine::connect_all(hosts) {
+            match login.map(|link| self.lock(link)) {
                 Ok(Ok(link)) => links.push(link),
                 Ok(Err(NoAccess::Refused(why))) if are_named => {
                     failures.push(NoAccess::Refused(format!("{why} Also make sure that no machine is named twice.")));

@@ -14,7 +14,7 @@ use smol::future::{FutureExt, pending, poll_once, yield_now};
 use smol::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use smol::process::{Child, ChildStderr, ChildStdout, Command, Stdio};
 
-use super::tasks::within;
+use super::tasks::{self, within};
 use crate::admin::voice;
 
 /// Ends a command that prints without end. Of standard error only the end is kept.
@@ -111,6 +111,24 @@ impl Machine {
 
     /// Logs in to `[USER@]HOST`. Passwords are asked for only on a terminal.
     pub fn connect(host: &str) -> Result<Machine, NoAccess> {
+        block_on(Machine::open(host, voice::get().can_ask()))
+    }
+
+    /// Like `connect`, for all hosts at once. Those that have a question are then asked one after the other.
+    pub fn connect_all(hosts: &[String]) -> Vec<Result<Machine, NoAccess>> {
+        if let [host] = hosts {
+            return vec![Machine::connect(host)];
+        }
+        let mut outcomes = tasks::all(hosts.iter().map(|host| Machine::open(host, false)));
+        for (host, outcome) in hosts.iter().zip(&mut outcomes) {
+            if voice::get().can_ask() && matches!(outcome, Err(NoAccess::Refused(_))) {
+                *outcome = Machine::connect(host);
+            }
+        }
+        outcomes
+    }
+
+    async fn open(host: &str, may_ask: bool) -> Result<Machine, NoAccess> {
         if host.is_empty() || host.starts_with('-') || quote(host) != host {
             return Err(NoAccess::Refused(format!("`{host}` is not a machine: write HOST or USER@HOST.")));
         }
@@ -122,9 +140,9 @@ impl Machine {
         let created = std::fs::DirBuilder::new().mode(0o700).create(&directory);
         created.map_err(|error| NoAccess::Refused(format!("Cannot create {directory}: {error}.")))?;
         let mut machine = Machine { link: Some(Link { host: host.into(), directory, token }), ..Machine::local() };
-        if !block_on(machine.log_in())? {
-            block_on(machine.become_root()).map_err(NoAccess::Refused)?;
-            block_on(machine.check_streams()).map_err(NoAccess::Refused)?;
+        if !machine.open_link(may_ask).await? {
+            machine.become_root(may_ask).await.map_err(NoAccess::Refused)?;
+            machine.check_streams().await.map_err(NoAccess::Refused)?;
         }
         Ok(machine)
     }
@@ -134,10 +152,15 @@ impl Machine {
         self.link.as_ref().map_or("this machine", |link| &link.host)
     }
 
-    /// Opens the shared connection, also after a reboot. Returns whether the user is root.
-    pub async fn log_in(&self) -> Result<bool, NoAccess> {
+    /// Opens the shared connection again, after a reboot.
+    pub async fn log_in(&self) -> Result<(), NoAccess> {
+        self.open_link(voice::get().can_ask()).await.map(drop)
+    }
+
+    /// Returns whether the user is root.
+    async fn open_link(&self, may_ask: bool) -> Result<bool, NoAccess> {
         let Some(link) = &self.link else { return Ok(true) };
-        let batch = if voice::get().can_ask() { "-oBatchMode=no" } else { "-oBatchMode=yes" };
+        let batch = if may_ask { "-oBatchMode=no" } else { "-oBatchMode=yes" };
         let missing = |why| format!("Cannot log in to {} ({why}). Run `apt install openssh-client` here.", link.host);
         let dialogue = link.start(&[batch, "-oControlMaster=auto", "-oControlPersist=900"], "", "id -u");
         let dialogue = dialogue.map_err(missing).map_err(NoAccess::Refused)?;
@@ -154,12 +177,13 @@ impl Machine {
         }
     }
 
-    async fn become_root(&mut self) -> Result<(), String> {
+    async fn become_root(&mut self, may_ask: bool) -> Result<(), String> {
         (self.sudo, self.streams) = (Sudo::WithoutPassword, Streams::Unknown);
         let comparison = format!(r#"[ "$0" != {PIPES} ] || echo same"#);
         let mut tried = self.run(&comparison, 60).await;
         for _ in 0..3 {
-            if tried.as_ref().is_err_and(|why| why.contains("password"))
+            if may_ask
+                && tried.as_ref().is_err_and(|why| why.contains("password"))
                 && let Some(password) = voice::get().ask_password(&format!("Password for sudo on {}: ", self.name()))
             {
                 self.sudo = Sudo::Password(password);
