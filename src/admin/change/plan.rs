@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use super::preview::forerunners;
 use super::texts::TEXTS;
 use crate::admin::machines::remote::quote;
 use crate::admin::machines::step::{Action, Plan};
@@ -84,6 +85,9 @@ impl<'a> Change<'a> {
     /// may die.
     pub fn propose(&self, options: &Wishes, plan: &mut Plan) {
         let Some((proposer, base, before)) = self.predecessor() else {
+            if !options.force {
+                self.refuse_renames(plan);
+            }
             // An earlier run has given up waiting. Success must still mean that the disks may be used.
             plan.on_each(self.machines, "Wait for the new data disks", Action::Run, &|machine| {
                 machine.has("disk-pending").then(|| "quorate wait --disks --timeout 180".into())
@@ -109,6 +113,20 @@ impl<'a> Change<'a> {
         self.store(&|machine| !machine.config.is_empty() && !is_old(machine), plan);
         let text = format!("Apply version {} to the running cluster", self.cluster.version);
         plan.on(proposer, &text, Action::Propose, format!("quorate config {apply} --yes"));
+    }
+
+    /// The quorum disk remembers a stop by the service's name. Only a running cluster passes it on to a new name.
+    fn refuse_renames(&self, plan: &mut Plan) {
+        let Some((_, before)) = self.goal.base.as_ref().filter(|(_, before)| before.qdisk.is_some()) else { return };
+        for new in self.cluster.services.iter() {
+            for old in forerunners(&new, before, self.cluster) {
+                plan.refuse(format!(
+                    "Service {0} would start as {1}, even if somebody has stopped it. Keep the name {0} for now, and \
+                     rename it when the cluster runs.",
+                    old.name, new.name
+                ));
+            }
+        }
     }
 
     fn check_step(&self, before: &Cluster, plan: &mut Plan) {

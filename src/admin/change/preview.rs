@@ -86,14 +86,18 @@ pub fn renames_that_start(running: &Cluster, next: &Cluster, present: &Services,
     stopped.map(sentence).collect()
 }
 
-/// The stopped service that a new one continues under another name. `cluster::services::renames` has the rule.
-fn stopped_forerunner(new: &Service, running: &Cluster, next: &Cluster, present: &Services) -> Option<Service> {
+/// The services that a new one continues under another name. `cluster::services::renames` has the rule.
+pub(crate) fn forerunners(new: &Service, running: &Cluster, next: &Cluster) -> Vec<Service> {
     if running.services.get(new.id()).is_some() {
-        return None;
+        return Vec::new();
     }
-    let is_stopped = |old: &Service| present.named(&old.name).is_some_and(|state| !state.enabled);
     let removed = running.services.iter().filter(|old| next.services.get(old.id()).is_none());
-    removed.filter(is_stopped).find(|old| ServiceSpec::of(new, next).shares_a_resource(&ServiceSpec::of(old, running)))
+    removed.filter(|old| ServiceSpec::of(new, next).shares_a_resource(&ServiceSpec::of(old, running))).collect()
+}
+
+fn stopped_forerunner(new: &Service, running: &Cluster, next: &Cluster, present: &Services) -> Option<Service> {
+    let is_stopped = |old: &Service| present.named(&old.name).is_some_and(|state| !state.enabled);
+    forerunners(new, running, next).into_iter().find(is_stopped)
 }
 
 /// The effect on a service that both configurations have. `index` is its position in the next one.

@@ -277,3 +277,14 @@ fn a_stopped_cluster_has_installed_the_change_of_an_interrupted_command() {
     machines.run("n2", "quorate cluster stop --yes && quorate config show | grep 'max_pause_ms = 7100'");
     assert_eq!(machines.file("n1"), machines.file("n2"));
 }
+
+#[test]
+fn a_stopped_cluster_renames_no_service() {
+    let Some(Running { machines, .. }) = &super::manage::running("a_stopped_cluster_renames") else { return };
+    machines.expect("service add one --port 8001 --yes", 0, &["is running"]);
+    machines.run("n1", "quorate service stop one --yes && quorate cluster stop --yes");
+    machines.run("n1", &format!("sed -i 's/\"one\"/\"two\"/' {DRAFT}"));
+    let files = machines.files();
+    machines.expect("setup --start later --yes", 1, &["Service one would start as two"]);
+    assert_eq!(machines.files(), files);
+}
