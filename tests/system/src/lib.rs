@@ -5,5 +5,6 @@
 mod accidents;
 pub mod containers;
 pub mod local;
+mod released;
 pub mod suite;
 pub mod vm;

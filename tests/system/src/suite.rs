@@ -96,6 +96,7 @@ const IN_VMS: &[(&str, Tier, &str)] = &[
     ("vm::operations", Subject, "operations --suite bookworm"),
     ("vm::networks", Subject, "networks --suite bookworm"),
     ("vm::life", Subject, "life"),
+    ("vm::upgrade", Subject, "upgrade"),
     ("vm::growth", Subject, "growth"),
     ("vm::new-disk-on-nvmet", Subject, "new-disk --target nvmet"),
     ("vm::own-card", Subject, "own-card"),

@@ -24,7 +24,7 @@ pub const SUBJECTS: &[Subject] = &[
     Subject {
         name: "parsers",
         paths: "src/config/ src/disk/ src/scsi/ src/wire/ src/ui/console/ src/ui/input/query tests/fuzz/ \
-                tests/system/src/local/releases",
+                tests/system/src/local/releases tests/system/src/released",
         tests: "fuzz local::releases",
     },
     Subject {
@@ -73,7 +73,11 @@ pub const SUBJECTS: &[Subject] = &[
                 docs/guide/quick-start.md",
         tests: "vm::setup vm::iscsi-target vm::upkeep vm::formed vm::web-server vm::operations vm::kvm-hosts vm::nfs",
     },
-    Subject { name: "commands", paths: "src/admin/ src/cli/operations/ tests/system/src/vm/life/", tests: "vm::life" },
+    Subject {
+        name: "commands",
+        paths: "src/admin/ src/cli/operations/ tests/system/src/vm/life/ tests/system/src/released",
+        tests: "vm::life vm::upgrade",
+    },
     Subject {
         name: "packages",
         paths: "dist/debian/ dist/quorate.spec xtask/src/package/ src/agent/host/ src/agent/net/cards src/drv/net/ \

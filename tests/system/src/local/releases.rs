@@ -13,12 +13,11 @@ use quorate_lab::acceptance;
 use quorate_lab::local::{Cluster, Options, Processes};
 use quorate_lab::story::Story;
 use quorate_lab::watch::Watch;
-use xtask::{build, paths, process};
+use xtask::{build, process};
 
 use super::stage::Stage;
+use crate::released::{self, COMMIT};
 
-/// The code of the last release: the commit that its page of evidence names.
-const RELEASED: &str = "f324319e";
 /// Generous, because the machine may be busy.
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// The parameter of a resource that no node has installed.
@@ -27,7 +26,7 @@ const OPTIONAL: &str = "[[service.resource]]\nkind = 'unit'\nunit = 'exporter.se
 
 /// Plays the acceptance run twice with agents of the last release, so that an old agent has each role once.
 pub fn run() -> Result<()> {
-    let (last, new) = (agent_of(RELEASED)?, build::local()?);
+    let (last, new) = (released::binary()?, build::local()?);
     let options = Options { binary: &new, workload: true, timeout: TIMEOUT };
     mixed(&last, &[1, 3, 5], &options)?;
     mixed(&last, &[2, 4], &options)?;
@@ -35,7 +34,7 @@ pub fn run() -> Result<()> {
 }
 
 fn mixed(old: &Path, old_ids: &[u8], options: &Options<'_>) -> Result<()> {
-    println!("nodes {old_ids:?} run {RELEASED}");
+    println!("nodes {old_ids:?} run {COMMIT}");
     let config = Cluster::configuration(Personality::default(), 5)?;
     let mut cluster = Cluster::of(&Config { format: Format::Two, ..config }, options)?;
     for id in old_ids {
@@ -108,7 +107,7 @@ fn form_old_cluster(stage: &mut Stage, old: &Path) -> Result<PathBuf> {
     let new = std::mem::replace(&mut stage.binary, old.into());
     (1..=3).try_for_each(|id| stage.start(id, &image))?;
     stage.binary = new;
-    stage.step(&format!("three nodes run {RELEASED}"), &[1, 2, 3], 5)?;
+    stage.step(&format!("three nodes run {COMMIT}"), &[1, 2, 3], 5)?;
     Ok(image)
 }
 
@@ -136,22 +135,4 @@ fn apply(stage: &Stage, more: &str, options: &[&str]) -> Result<String> {
 
 fn disk_has_password(stage: &Stage) -> Result<bool> {
     Ok(fs::read(stage.dir.join("qdisk.img"))?.windows(PASSWORD.len()).any(|window| window == PASSWORD.as_bytes()))
-}
-
-/// Builds the agent of a commit.
-fn agent_of(commit: &str) -> Result<PathBuf> {
-    let source = source(commit)?;
-    let mut cargo = build::cargo(&["build", "--quiet", "--locked", "--bin", "quorate", "--target-dir", "target"]);
-    process::run(cargo.current_dir(&source))?;
-    Ok(source.join("target/debug/quorate"))
-}
-
-/// Unpacks the source of a commit from the history of this repository.
-fn source(commit: &str) -> Result<PathBuf> {
-    let source = paths::cache()?.join(format!("release-{commit}"));
-    fs::create_dir_all(&source)?;
-    let mut unpack = Command::new("bash");
-    unpack.args(["-o", "pipefail", "-c", r#"git archive "$0" | tar -x -C "$1""#, commit]).arg(&source);
-    process::run(unpack.current_dir(paths::workspace()))?;
-    Ok(source)
 }

@@ -258,6 +258,12 @@ pub const SCENARIOS: &[Scenario] = &[
         run: life::run,
     },
     Scenario {
+        name: "upgrade",
+        what: "from the package of the last release to format 3, under load and with a node that is off",
+        trials: Vec::new,
+        run: life::upgrade,
+    },
+    Scenario {
         name: "setup-mistakes",
         what: "typical mistakes on that way",
         trials: Vec::new,

@@ -48,10 +48,15 @@ has_all() {
 	return 1
 }
 
-# Succeeds if the machine was never reset, is healthy, and its writers work and have lost nothing.
+# Succeeds if the machine is healthy, and `works` does.
 well() {
-	[ -e /run/same-boot ]
 	quorate check
+	works "$@"
+}
+
+# Succeeds if the machine was never reset, and its writers work and have lost nothing.
+works() {
+	[ -e /run/same-boot ]
 	touch /run/asked
 	sleep 3
 	for name; do
@@ -87,6 +92,32 @@ reached() {
 	"$@" >/run/reached
 	cat /run/reached
 	! grep -qE '^(Plan:|Installs)' /run/reached
+}
+
+# Runs a command, and meanwhile writes all UDP datagrams of this machine to /run/capture.
+captured() {
+	rm -f /run/capture
+	perl -e '
+		my ($af_packet, $sock_dgram, $all_protocols, $udp) = (17, 2, 0x300, 17);
+		socket my $link, $af_packet, $sock_dgram, $all_protocols or die $!;
+		open my $capture, ">", "/run/capture" or die $!;
+		while (sysread $link, my $packet, 65536) {
+			syswrite $capture, $packet if vec($packet, 9, 8) == $udp;
+		}' &
+	until [ -s /run/capture ]; do
+		kill -0 $!
+		sleep 0.2
+	done
+	"$@" && code=0 || code=$?
+	kill $!
+	return $code
+}
+
+# Prints which of the capture and the quorum disk, the first partition of the disk, have the text $1.
+exposed() {
+	dd if=/dev/sda1 of=/run/dump iflag=direct bs=1M status=none
+	[ "$(head -c 4 /run/dump)" = QRTE ]
+	grep -lF "$1" /run/capture /run/dump | xargs echo in:
 }
 
 # Makes /run/next.deb, which is the package with the second build, and with a later version. Each digit

@@ -1,4 +1,6 @@
-//! The whole life of a cluster on two paths, under load, with one command for each task.
+//! Clusters under load that are run with one command for each task.
+
+use std::path::Path;
 
 use anyhow::Result;
 use fs_err as fs;
@@ -11,18 +13,33 @@ use xtask::paths::RunDir;
 use super::formed::{DISK_BYTES, PACKAGES};
 use super::setup::{BOARD, into_disk, stock};
 use super::{Run, transcript};
+use crate::released;
 
+/// The whole life of a cluster on two paths.
 pub fn run(run: &Run, story: &mut Story) -> Result<()> {
-    let (files, package) = (RunDir::create()?, run.package()?);
+    let package = run.package()?;
+    play(run, story, &package, ("opt/second-build", &build::second_binary()?), include_str!("life.txt"))
+}
+
+/// A cluster of the last release becomes one of this commit.
+pub fn upgrade(run: &Run, story: &mut Story) -> Result<()> {
+    let old = story.step("build the package of the last release", |_| released::package())?;
+    play(run, story, &old, ("root/new.deb", &run.package()?), include_str!("upgrade.txt"))
+}
+
+/// Plays a transcript on three machines that have this package, and a copy of the file `next` at `place`.
+fn play(run: &Run, story: &mut Story, package: &Path, (place, next): (&str, &Path), text: &str) -> Result<()> {
+    let files = RunDir::create()?;
     let installed = Some(story.step("install Debian and the package", |_| {
         let tree = Tree::with_second_shell(&run.suite, "formed", &stock(PACKAGES), &files)?;
-        tree.add_file("tmp/quorate.deb", 0o644, fs::read(&package)?)?;
+        tree.add_file("tmp/quorate.deb", 0o644, fs::read(package)?)?;
         tree.add_file("usr/local/sbin/life", 0o755, include_str!("life.sh"))?;
-        tree.add_file("opt/second-build", 0o755, fs::read(build::second_binary()?)?)?;
+        tree.add_file("usr/lib/ocf/resource.d/lab/vault", 0o755, include_str!("vault.sh"))?;
+        tree.add_file(place, 0o755, fs::read(next)?)?;
         tree.run(include_str!("../formed/form.sh"))?;
-        into_disk(tree, &package, &files)
+        into_disk(tree, package, &files)
     })?);
     let options = LabOptions { board: BOARD.into(), data_bytes: DISK_BYTES, installed, ..run.options(3, None) };
     let lab = Lab::prepare(&LabOptions { own_initiator: true, ..options })?;
-    transcript::run(run, story, lab, include_str!("life.txt"))
+    transcript::run(run, story, lab, text)
 }
