@@ -3,7 +3,7 @@
 
 use crate::base::nearest::nearest;
 use crate::config::service::{Kind, Resource, Service, in_network};
-use crate::config::{Cluster, device};
+use crate::config::{Cluster, Format, device};
 use crate::resource::ocf;
 
 /// The resources of a service and its nodes, in one sentence.
@@ -75,9 +75,16 @@ pub fn warnings(service: &Service, cluster: &Cluster) -> Vec<String> {
             Kind::Unit(unit) if service.kinds().skip(at).any(|kind| matches!(kind, Kind::Mount { .. })) => {
                 warn(format_args!("{unit} starts before a mount; if it uses that file system, move it down"));
             }
-            Kind::Agent { parameters, .. } if parameters.contains("passw") => warn(format_args!(
-                "the parameters of resource[{at}] are sent and shown unencrypted; keep passwords in a file on each node"
-            )),
+            Kind::Agent { parameters, .. } if parameters.contains("passw") => {
+                if cluster.format == Format::Two {
+                    warn(format_args!(
+                        "the password of resource[{at}] travels in clear unless the cluster has format 3"
+                    ));
+                }
+                if cluster.console.read_group.is_some() {
+                    warn(format_args!("the members of `read_group` can read the password of resource[{at}]"));
+                }
+            }
             _ => {}
         }
     }

@@ -3,13 +3,13 @@
 
 use std::assert_matches;
 
-use quorate::admin::change::preview::{missing_resources, preview};
+use quorate::admin::change::preview::{missing_resources, preview, renames_that_start};
 use quorate::admin::text::difference::differences;
 use quorate::admin::text::services::warnings;
 use quorate::api::report::Services;
 use quorate::base::limits::{ALL_RESOURCES_MAX, BLOB_BYTES_MAX, NODES_MAX, SERVICES_MAX};
 use quorate::config::schema::text;
-use quorate::config::{Cluster, blob, show};
+use quorate::config::{Cluster, Format, blob, show};
 use serde_json::json;
 
 use crate::agent::apply::apply;
@@ -205,10 +205,23 @@ fn likely_mistakes_get_a_warning() {
         ("a@b", "postgresql", "name the instance"),
         ("{ kind = 'lvm'", "{ kind = 'unit', unit = 'x.service' }, { kind = 'lvm'", "starts before a mount"),
         ("p:t", "systemd:nginx", "write kind = \"unit\""),
-        ("'d='", "'password=x'", "keep passwords in a file"),
     ] {
         let reported = reported(&EVERY_KEY.replace(old, new));
         assert!(reported.len() == 1 && reported[0].contains(warning), "{new}: {reported:?}");
+    }
+}
+
+#[test]
+fn a_password_gets_a_warning_only_where_others_can_read_it() {
+    let services = EVERY_KEY.replace("'d='", "'password=x'");
+    for (format, console, want) in [
+        (Format::Two, "", &["travels in clear"][..]),
+        (Format::Three, "", &[]),
+        (Format::Three, "[console]\nread_group = 4\n", &["`read_group` can read"]),
+    ] {
+        let cluster = Cluster { format, ..cluster(&format!("{console}{services}")) };
+        let found: Vec<_> = cluster.services.iter().flat_map(|service| warnings(&service, &cluster)).collect();
+        assert!(found.len() == want.len() && want.iter().all(|words| found[0].contains(words)), "{found:?}");
     }
 }
 
@@ -277,6 +290,17 @@ fn the_preview_names_the_resources_that_a_change_restarts() {
         let state = json!({"name": "a", "owner": "my-vm1", "owner_version": version, "enabled": true, "frozen": false});
         let present = completed(&json!({ "services": [state] }).to_string());
         assert_eq!(preview(&with(&[1, 2]), &with(ports), &present), [format!("Service a will be {want}.")]);
+    }
+}
+
+#[test]
+fn a_stopped_service_is_not_renamed_beside_an_agent_that_would_start_it() {
+    let (running, next) = (cluster(&service("a", 1, "")), cluster(&service("b", 1, "")));
+    for (version, is_enabled, refusals) in [("0.2.0", false, 1), ("0.2.0", true, 0), ("0.3.0", false, 0)] {
+        let nodes = json!({ "nodes": [{ "id": 2, "name": "my-vm2", "state": "online", "version": version }] });
+        let present = json!({ "services": [{ "name": "a", "enabled": is_enabled, "frozen": false }] });
+        let (nodes, present) = (serde_json::from_value(nodes).unwrap(), completed(&present.to_string()));
+        assert_eq!(renames_that_start(&running, &next, &present, &nodes).len(), refusals, "{version} {is_enabled}");
     }
 }
 
