@@ -97,13 +97,14 @@ impl<'a> Change<'a> {
         self.check_step(&self.with_given_secrets(before, &self.machines[proposer]), plan);
         let mut apply = "apply /dev/stdin --running-only".to_owned();
         apply.extend((!is_old(&self.machines[proposer])).then(|| format!(" --base {base}")));
-        apply.extend(options.is_off.iter().map(|node| format!(" --is-off {}", quote(node))));
-        apply.extend(options.force.then_some(" --force"));
+        let mut terms: String = options.is_off.iter().map(|node| format!(" --is-off {}", quote(node))).collect();
+        terms.extend(options.force.then_some(" --force"));
+        apply += &terms;
         apply.extend(options.timeout_s.map(|seconds| format!(" --timeout {seconds}")));
         // A change that one member refuses would stay pending on the others.
         plan.on_each(self.machines, "Let each member examine the change", Action::Examine, &|machine| {
-            let force = if options.force && !is_old(machine) { " --force" } else { "" };
-            let mut command = format!("quorate config check /dev/stdin --running{force}");
+            let terms = if is_old(machine) { "" } else { &terms };
+            let mut command = format!("quorate config check /dev/stdin --running{terms}");
             if machine.host == self.machines[proposer].host {
                 command = format!("quorate config {apply} --dry-run");
             }

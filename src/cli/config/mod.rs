@@ -111,6 +111,9 @@ struct Check {
     /// with --running: as for `config apply --force`
     #[argh(switch)]
     force: bool,
+    /// with --running: as for `config apply --is-off`; can be repeated
+    #[argh(option, arg_name = "node")]
+    is_off: Vec<String>,
     /// the agent's socket, if several agents are running
     #[argh(option)]
     socket: Option<String>,
@@ -129,8 +132,8 @@ impl Check {
             }
         }
         if self.running {
-            Apply { file: path.clone(), force: self.force, socket: self.socket.clone(), ..Apply::default() }
-                .examine(&loaded)?;
+            let (is_off, socket) = (self.is_off.clone(), self.socket.clone());
+            Apply { file: path.clone(), force: self.force, is_off, socket, ..Apply::default() }.examine(&loaded)?;
         }
         let cluster = &loaded.cluster;
         let on_network = cluster.nodes.iter().flat_map(|node| &node.addresses).any(|address| !address.ip.is_loopback());

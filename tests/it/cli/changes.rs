@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::Value;
 
-use super::setup::{Machines, Running};
+use super::setup::{Machines, Running, TIMING};
 use crate::support::process::wait_until;
 use crate::support::text::unwrapped;
 
@@ -287,4 +287,19 @@ fn a_stopped_cluster_renames_no_service() {
     let files = machines.files();
     machines.expect("setup --start later --yes", 1, &["Service one would start as two"]);
     assert_eq!(machines.files(), files);
+}
+
+#[test]
+fn format_3_begins_on_all_members_while_a_node_is_off() {
+    let Some(machines) = Machines::new("format_3_begins_on_all_members") else { return };
+    machines.expect("config new n2 n3 --no-file-system --yes -o /etc/template", 0, &[]);
+    machines.run("n1", &format!("sed -i /^format/d /etc/template; echo '{TIMING}' >>/etc/template"));
+    let Running { machines, .. } = &Running::from_template(machines);
+    fs::write(machines.0.0.join("n3/login"), "echo No route to host >&2; exit 255").unwrap();
+    machines.edit_draft("n1", 7100);
+    machines.expect("setup --start later --yes", 0, &["stays in format 2"]);
+    machines.edit_draft("n1", 7200);
+    machines.expect("setup --start later --is-off n3 --yes", 0, &["begins format 3"]);
+    machines.expect_everywhere(7200);
+    machines.run("n2", "quorate config show --running | grep 'format = 3'");
 }

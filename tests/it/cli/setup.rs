@@ -15,6 +15,7 @@ use crate::support::namespace::inside;
 use crate::support::process::{Agent, wait_until};
 
 const SETUP: &str = "setup n1 n2 n3 --service web:/srv/web --no-lvm --start later";
+pub(super) const TIMING: &str = "[timing]\nmax_pause_ms = 7000\njoin_wait_ms = 12000";
 
 pub(super) struct Machines(pub TestDir);
 
@@ -77,8 +78,17 @@ impl Running {
     pub(super) fn new(test: &str, more: &str) -> Option<Running> {
         let machines = Machines::new(test)?;
         machines.expect("config new n2 --no-file-system --yes -o /etc/template", 0, &[]);
-        let timing = "[timing]\nmax_pause_ms = 7000\njoin_wait_ms = 12000";
-        machines.run("n1", &format!("echo '{timing}\n{more}' >>/etc/template"));
+        machines.run("n1", &format!("echo '{TIMING}\n{more}' >>/etc/template"));
+        let running = Running::from_template(machines);
+        for host in ["n1", "n2"] {
+            let check = || running.machines.run(host, "quorate check; :");
+            wait_until("the cluster is healthy", || check().contains("all nodes are"));
+        }
+        Some(running)
+    }
+
+    /// Installs /etc/template, and starts the agents of n1 and n2.
+    pub(super) fn from_template(machines: Machines) -> Running {
         machines.play(0, &[]);
         let start = |id: u8| {
             let agent = format!("quorate agent --die-with-parent --config /etc/quorate/config --emulate . --node {id}");
@@ -88,9 +98,8 @@ impl Running {
         let _agents = vec![start(1), start(2)];
         for host in ["n1", "n2"] {
             machines.run(host, "quorate wait --active --timeout 60");
-            wait_until("the cluster is healthy", || machines.run(host, "quorate check; :").contains("all nodes are"));
         }
-        Some(Running { _agents, machines })
+        Running { _agents, machines }
     }
 }
 
@@ -107,6 +116,25 @@ fn only_a_node_that_does_not_answer_is_left_out() {
     login("case $1 in *sudo*) echo sudo: you must have a tty >&2; exit 1; esac");
     machines.stand_in("id", "echo 1000");
     machines.play(1, &["Cannot become root on n2", "!requiretty"]);
+}
+
+/// An ssh whose login to n3 needs a question, and whose login to n2 ends only after one to n3 has begun.
+const ASKING_SSH: &str = r#"case $* in
+*BatchMode=yes*ControlMaster=auto*" n3 "*) touch /etc/tried; echo Permission denied >&2; exit 255 ;;
+*ControlMaster=auto*" n2 "*) timeout 60 sh -c 'until [ -e /etc/tried ]; do sleep .1; done' || exit 255 ;;
+esac
+exec "${0%/*}/enter" "$@""#;
+
+#[test]
+fn logins_run_at_once_and_only_those_with_a_question_take_turns() {
+    let Some(machines) = Machines::new("logins_run_at_once") else { return };
+    fs::rename(machines.0.0.join("bin/ssh"), machines.0.0.join("bin/enter")).unwrap();
+    machines.stand_in("ssh", ASKING_SSH);
+    let dry_run = "setup n2 n3 --no-file-system --start later --dry-run";
+    assert!(!machines.expect(dry_run, 1, &["Cannot log in to n3"]).contains("log in to n2"));
+    let on_a_terminal =
+        format!("mkdir /dev/pts; mount -t devpts none /dev/pts; script -qec 'quorate {dry_run} --json'");
+    machines.run("n1", &format!("rm /etc/tried; ln -s pts/ptmx /dev/ptmx; {on_a_terminal} /dev/null"));
 }
 
 #[test]
