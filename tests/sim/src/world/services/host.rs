@@ -193,7 +193,7 @@ impl World {
         });
         if starts && !is_required(resource) {
             host.stuck.remove(&resource);
-            host.held.insert(resource, Held { works: false, by_agent: true, since: self.now });
+            host.held.insert(resource, Held { works: false, by_agent: true, service, since: self.now });
             self.check_holders();
         }
     }

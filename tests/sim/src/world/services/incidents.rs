@@ -237,6 +237,7 @@ impl World {
         self.machines[node.index()].host.held.entry(resource).or_insert(Held {
             works: true,
             by_agent: false,
+            service: quorate::base::ServiceId::NONE,
             since: self.now,
         });
     }

@@ -111,7 +111,9 @@ impl World {
         };
         // S15: a restart in place leaves an optional resource whose stop has failed.
         let is_left = |later: Resource| later >= needed_of(spec).end && host.stuck.contains(&later);
-        let later_held = || host.held.range(resource + 1..all.end).any(|(it, held)| held.by_agent && !is_left(*it));
+        // A change may merge two services. A resource that the other one has started does not rest on this one.
+        let mut later = host.held.range(resource + 1..all.end).filter(|(_, held)| held.service == spec.id);
+        let is_later_held = later.any(|(it, _)| !is_left(*it));
         let is_configured = configured.is_some_and(|configured| have_same_resources(configured, spec));
         let rules = [
             (
@@ -119,7 +121,7 @@ impl World {
                 starts && !(all.start..resource).all(|below| is_required(below) || host.held.contains_key(&below)),
                 "out of order",
             ),
-            ("V1", stops && later_held(), "out of order"),
+            ("V1", stops && is_later_held, "out of order"),
             ("V2", starts && !is_configured, "by an outdated configuration"),
             ("V1", starts && !active, "before the activation"),
             ("S10", starts && lacks_mount(), "without the mount that it requires"),

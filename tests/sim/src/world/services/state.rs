@@ -19,6 +19,8 @@ pub(super) struct Held {
     pub(super) works: bool,
     /// False if it was started by hand.
     pub(super) by_agent: bool,
+    /// The service as part of which it was started.
+    pub(super) service: ServiceId,
     pub(super) since: Micros,
 }
 
