@@ -613,7 +613,8 @@ impl Instance {
                 self.is_cleared = true;
                 self.enter(State::Running, cx, effects);
             }
-            State::Stopping if self.stopping.restart_from.is_some_and(is_down_to) => {
+            // Rule S15: the take-back of a change ends the wait for an optional resource that does not stop.
+            State::Stopping | State::Stuck if self.stopping.restart_from.is_some_and(is_down_to) => {
                 self.history.begin_pause(cx.now_ms);
                 self.enter(State::Starting, cx, effects)
             }

@@ -566,6 +566,7 @@ macro_rules! each_directed_scenario {
             x9_failed_release_costs_no_kept_resource,
             s15_optional_resource_is_restarted_alone,
             s15_optional_resource_bars_no_failover,
+            s15_change_that_is_taken_back_stops_no_needed_resource,
             s15_only_a_move_needs_the_stop_of_an_optional_resource,
             s15_resource_becomes_optional_while_its_service_runs,
             s15_optional_resource_does_not_start_without_a_required_mount,

@@ -121,3 +121,17 @@ pub(super) fn s15_optional_resource_does_not_start_without_a_required_mount() {
         (it.node, it.operation, it.resource) == (node(2), Start, EXPORTER) && it.at > times(&world, Stop, EXPORTER)[0]
     }));
 }
+
+/// S15: a change waits for that stop. When it is taken back, the stop must not go on with the needed resources.
+pub(super) fn s15_change_that_is_taken_back_stops_no_needed_resource() {
+    let mut world = with_exporter();
+    world.add_defect(Defect::Fails(Stop), set(&[2]), EXPORTER, FOREVER);
+    world.end_resource(EXPORTER);
+    let without = ServiceSpec { nodes: web(&[2, 3]).nodes, ..service_spec(WEB, GROUP..EXPORTER) };
+    for spec in [without, web_with_exporter(true)] {
+        wait(&mut world, 10 * S);
+        reconfigure(&mut world, |settings| settings.services[0] = spec);
+    }
+    wait(&mut world, 30 * S);
+    assert_eq!((world.answering(ADDRESS), times(&world, Stop, EXPORTER - 1)), (set(&[2]), vec![]));
+}
