@@ -109,9 +109,12 @@ fn effect(old: &Service, new: &Service, index: usize, next: &Cluster, present: &
     let when = if frozen { "is frozen; once thawed, it " } else { "" };
     let Some(owner) = owner_of(new, present) else {
         let enabled = state.is_none_or(|state| state.enabled);
-        let effect = match state.is_some_and(|state| state.state == ServiceState::Unknown) {
-            true => "may be restarted or moved; this node does not know where the service runs",
-            false => "will be started if a node can run it",
+        let effect = if state.is_some_and(|state| state.state == ServiceState::Unknown) {
+            "may be restarted or moved; this node does not know where the service runs"
+        } else if present.outdated.iter().any(|old| new.name == *old.name) {
+            "may be restarted; its owner is still carrying out an earlier change"
+        } else {
+            "will be started if a node can run it"
         };
         return (enabled && (changed || moves)).then(|| format!("{when}{effect}"));
     };

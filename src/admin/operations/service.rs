@@ -269,7 +269,10 @@ fn state_of(name: &str) -> Option<report::Service> {
 }
 
 fn owner_of(name: &str) -> Option<String> {
-    state_of(name).filter(|state| !state.in_repair)?.owner
+    let services: Services = Client::new(None).report().ok()?;
+    let owner = services.named(name).filter(|state| !state.in_repair)?.owner.clone();
+    // A node that is still carrying out an earlier change does not count as the owner.
+    owner.or_else(|| Some(services.outdated.into_iter().find(|old| old.name == name)?.node))
 }
 
 fn state_in_words(name: &str) -> String {

@@ -116,7 +116,8 @@ impl Probation {
                 continue;
             }
             let is_left_alone = is_left_alone(service, before);
-            if !is_left_alone && checked_owner(service, before).is_some() {
+            let runs = checked_owner(service, before).is_some() || is_being_changed(old.id, before);
+            if runs && !is_left_alone {
                 let is_renamed = |new: &&ServiceSpec| before.index(new.id).is_none() && new.shares_a_resource(old);
                 let heir = new.or_else(|| next.iter().find(is_renamed));
                 // Cannot fail, because there are no more services than that.
@@ -299,6 +300,12 @@ fn checked_owner(service: usize, overview: &Overview<'_>) -> Option<NodeId> {
         let report = overview.report(service, *node);
         report.state == State::Running && !report.awaits_check && report.obstacle != Some(Obstacle::OldConfig)
     })
+}
+
+/// Does the service still run on a member that is carrying out an earlier change of it?
+fn is_being_changed(service: ServiceId, overview: &Overview<'_>) -> bool {
+    let is_at_work = |state| matches!(state, State::Starting | State::Running | State::Stopping);
+    overview.all_outdated().any(|(_, (id, state))| id == service && is_at_work(state))
 }
 
 /// Has an operator stopped or frozen the service?

@@ -403,6 +403,7 @@ macro_rules! each_directed_scenario {
             s16_one_broken_node_undoes_no_change,
             s16_long_repair_undoes_no_change,
             s16_outage_undoes_no_change,
+            s16_change_that_follows_a_slow_one_is_taken_back,
             s16_request_of_an_operator_ends_the_probation,
             s16_change_of_an_idle_service_stands,
             b8_lower_digest_wins_between_two_changes,

@@ -11,7 +11,7 @@ use super::services::{
     ADDRESS, FOREVER, GROUP, MOUNT, WEB, arrives, carry_out, command, db, request, running_in, wait, web,
 };
 use super::*;
-use crate::world::{Defect, service_spec};
+use crate::world::{Defect, edit_resource, service_spec};
 
 /// Longer than every limit of a probation.
 const LONG: Micros = 600 * S;
@@ -91,6 +91,22 @@ pub(super) fn s16_change_that_waits_for_ever_is_taken_back() {
     add_group(&mut world, |settings| settings.services[1] = service_spec(request.service, 9..12));
     assert_eq!(verdict(&mut world, LONG), Some(Cause::Late));
     runs_as_before(&mut world);
+}
+
+/// The owner is still busy with an earlier change, so the service does not count as running, but is not down either.
+pub(super) fn s16_change_that_follows_a_slow_one_is_taken_back() {
+    let mut world = before();
+    world.add_defect(Defect::Hangs(Stop), set(&[2]), ADDRESS, 5 * S);
+    world.add_defect(Defect::Fails(Start), set(&[1, 2, 3]), GROUP, FOREVER);
+    let slow = world.make_configuration(|settings| edit_resource(&mut settings.services[0], 2));
+    world.give_configuration(node(1), slow);
+    reach(&mut world, "the first change is active", |world| version(world, 1) == 2);
+    wait(&mut world, S);
+    let broken = world.make_configuration(|settings| settings.services[0] = web(&[2, 3]));
+    world.propose_configuration(node(1), broken);
+    reach(&mut world, "the second change is active", |world| version(world, 1) == 3);
+    assert!(matches!(verdict(&mut world, 60 * S), Some(Cause::Failed(..))));
+    assert!(world.run_until(60 * S, |world| !world.answering(ADDRESS).is_empty()));
 }
 
 pub(super) fn s16_one_broken_node_undoes_no_change() {
