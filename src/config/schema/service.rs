@@ -27,6 +27,9 @@ const KEYS: [(&str, &[&str]); 8] = [
     ("requires", &["directory", "type", "unit"]),
 ];
 
+/// The needed resources are not checked while an optional one starts, whatever limit its unit or agent declares.
+const OPTIONAL_START_MS: u32 = 15_000;
+
 impl Read for Services {
     const STAND_IN: Option<Self> = Some(Services::NONE);
 
@@ -42,6 +45,9 @@ impl Read for Resources {
         let read = |at: &At<'_>| {
             let Some(mut resource) = Resource::read(at)? else { return Ok(None) };
             advice::follow(at.advisor, &mut resource, &at.path, at.entries, &mut at.findings.borrow_mut());
+            if resource.optional && !at.entries.has(&std::format!("{}.start_ms", at.path)) {
+                resource.start_ms = OPTIONAL_START_MS;
+            }
             Ok(Some(resource))
         };
         packed(at, "the resources of the service", read).map(Some)

@@ -190,6 +190,19 @@ fn services_are_compared_by_name() {
 }
 
 #[test]
+fn an_optional_resource_has_little_time_to_start_unless_the_file_says_otherwise() {
+    let slow = |_: &_| Some(text::Advice { timeouts_ms: [1_200_000; 3], ..text::Advice::default() });
+    for (keys, start_ms) in
+        [("", 1_200_000), ("optional = true", 15_000), ("optional = true\nstart_ms = 40000", 40_000)]
+    {
+        let port = "[[service]]\nname = 's'\n[[service.resource]]\nkind = 'port'\nport = 1";
+        let services = format!("{port}\n[[service.resource]]\nkind = 'unit'\nunit = 'a.service'\n{keys}");
+        let cluster = text::advised(&file(2, &services), slow).unwrap();
+        assert_eq!(cluster.services.iter().next().unwrap().resources.iter().last().unwrap().start_ms, start_ms);
+    }
+}
+
+#[test]
 fn likely_mistakes_get_a_warning() {
     let reported = |services: &str| {
         let cluster = cluster(services);
