@@ -4,12 +4,25 @@
 new=/run/quorate/copy
 mkdir -p $new
 mount "$1" $new
+# After a crash, half a copy must not look like somebody's files. So the files
+# get their places only when all of them are on the disk.
+part=$new/.quorate-copy.part whole=$new/.quorate-copy
+rm -rf $part
 names=$(ls -A $new)
 if [ -z "${names#lost+found}" ]; then
-	# Half a copy would look like somebody's files to the next run.
-	cp -a "$2/." $new || { find $new -mindepth 1 ! -path "$new/lost+found*" -delete; exit 1; }
+	cp -aT "$2/." $part || { rm -rf $part; exit 1; }
 	sync -f $new
-elif ! diff -rq --no-dereference -x lost+found "$2" $new >/dev/null 2>&1; then
+	mv -T $part $whole
+fi
+if [ -d $whole ]; then
+	find $whole -mindepth 1 -maxdepth 1 ! -name lost+found -exec mv -t $new {} +
+	# Only the directory's own owner, mode and attributes are left.
+	cp -a $whole/. $new
+	rm -r $whole
+	sync -f $new
+fi
+if [ -n "${names#lost+found}" ] &&
+	! diff -rq --no-dereference -x lost+found "$2" $new >/dev/null 2>&1; then
 	echo "$1 has other files, and quorate never overwrites data." >&2
 	echo "To use those files, give --set-aside instead of --copy." >&2
 	exit 1

@@ -118,6 +118,13 @@ fn a_new_disk_gets_the_files_of_this_node() {
     machines.expect(&format!("{add} --copy --dry-run"), 0, &["Make an XFS file system on /dev/sdd"]);
     machines.run("n1", "! blkid -p sdd && ! grep sdd /etc/quorate/cluster.toml");
 
+    // The script dies with half of the files on the disk.
+    machines.stand_in(
+        "cp",
+        r#"[ $2 != /etc/www/. ] || { mkdir -p $3; touch $3/half; kill -9 $PPID; exit; }; exec /bin/cp "$@""#,
+    );
+    machines.expect(&format!("{add} --copy --yes"), 1, &["Copy the files of /etc/www"]);
+    machines.run("n1", "rm bin/cp");
     machines.expect(&format!("{add} --copy --yes"), 0, &["Service web is running on n2."]);
     assert_eq!(machines.run("n2", "cat /etc/starts /etc/www.before-quorate/page"), "web n1\nn2\n");
     assert_eq!(machines.run("n1", "ls /etc/www; stat -c '%u %a' /etc/www"), "7 750\n");
