@@ -138,6 +138,10 @@ fn name_later_versions(machines: &[Survey], base: u32, plan: &mut Plan) {
         if let Some(pending) = agent.as_ref().and_then(|agent| agent.staged) {
             plan.warn(format!("Version {} is pending. This change takes its place.", pending.version));
         }
+        let refused = agent.as_ref().and_then(|agent| agent.refused).map_or(0, |refused| refused.version);
+        if refused > base && !machines.iter().any(|machine| machine.has("member")) {
+            plan.warn(format!("{name} has refused version {refused}, which the cluster may have run. This undoes it."));
+        }
         let active = agent.map_or(0, |agent| agent.active.version);
         let newest = active.max(machine.installed().map_or(0, |installed| installed.version));
         if machine.has("member") && active > base {

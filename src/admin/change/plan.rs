@@ -8,10 +8,10 @@ use super::preview::forerunners;
 use super::texts::TEXTS;
 use crate::admin::machines::remote::quote;
 use crate::admin::machines::step::{Action, Plan};
-use crate::admin::machines::survey::{Survey, digest, node_of};
+use crate::admin::machines::survey::{Survey, digest, names, node_of};
 use crate::admin::prepare::goal::Goal;
 use crate::admin::prepare::system;
-use crate::admin::prepare::wishes::Wishes;
+use crate::admin::prepare::wishes::{Start, Wishes};
 use crate::admin::text::file::INSTALLED;
 use crate::admin::text::source::SOURCE;
 use crate::cluster::Settings;
@@ -86,6 +86,7 @@ impl<'a> Change<'a> {
     pub fn propose(&self, options: &Wishes, plan: &mut Plan) {
         let Some((proposer, base, before)) = self.predecessor() else {
             if !options.force {
+                self.refuse_beside_waiting_agents(options, plan);
                 self.refuse_renames(plan);
             }
             // An earlier run has given up waiting. Success must still mean that the disks may be used.
@@ -114,6 +115,24 @@ impl<'a> Change<'a> {
         self.store(&|machine| !machine.config.is_empty() && !is_old(machine), plan);
         let text = format!("Apply version {} to the running cluster", self.cluster.version);
         plan.on(proposer, &text, Action::Propose, format!("quorate config {apply} --yes"));
+    }
+
+    /// Such agents keep their configuration, and one of them may be waiting for a later one than any that is known here.
+    fn refuse_beside_waiting_agents(&self, options: &Wishes, plan: &mut Plan) {
+        let Some((base, _)) = self.goal.base.as_ref().filter(|(base, _)| *base != self.revision) else { return };
+        let is_running = self.machines.iter().any(|machine| machine.has("member"));
+        // The other ways to start restart these agents, or say that this is due.
+        if is_running || options.start != Start::Later {
+            return;
+        }
+        if let Some(names) = names(self.machines, &|machine| machine.has("agent")) {
+            plan.refuse(format!(
+                "quorate waits to join the cluster on {names}, and would go on with version {} or a later one. \
+                 `quorate status` says what it waits for. Make the change when the cluster has formed. If it is \
+                 meant to end that wait, make it in {SOURCE}, and run `quorate setup --start reboot`.",
+                base.version
+            ));
+        }
     }
 
     /// The quorum disk remembers a stop by the service's name. Only a running cluster passes it on to a new name.

@@ -72,7 +72,7 @@ pub fn edit(options: Options<'_>, request: &Request<'_>) -> Result<String, Stop>
 
 /// `quorate service remove`.
 pub fn remove(options: Options<'_>, name: &str) -> Result<String, Stop> {
-    let mut session = Session::open(options, &[], ("", ""))?;
+    let mut session = open_with(options, "")?;
     let service = named(&*session.source.cluster()?, name);
     if require_service(&session, name)? {
         session.source = without_service(&session.source, name)?;
@@ -96,7 +96,18 @@ fn misuse(why: &str) -> Stop {
 fn open(options: Options<'_>, request: &Request<'_>) -> Result<Session, Stop> {
     request.storage.check().map_err(|why| misuse(&why))?;
     let scan = if request.storage.directory.is_some() { SCAN } else { "" };
-    Session::open(options, &[], (scan, ""))
+    open_with(options, scan)
+}
+
+/// `before`: a script that runs before the survey.
+fn open_with(options: Options<'_>, before: &'static str) -> Result<Session, Stop> {
+    let session = Session::open(options, &[], (before, ""))?;
+    let is_running = session.hosts.surveys.iter().any(|machine| machine.has("member"));
+    if let Some(name) = session.off.first().filter(|_| !is_running) {
+        let why = "may have a later configuration, which this change would undo. Make it when the cluster runs.";
+        return Err(format!("{name} is off, and {why}").into());
+    }
+    Ok(session)
 }
 
 fn named(cluster: &Cluster, name: &str) -> Option<Service> {

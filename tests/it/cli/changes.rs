@@ -303,3 +303,22 @@ fn format_3_begins_on_all_members_while_a_node_is_off() {
     machines.expect_everywhere(7200);
     machines.run("n2", "quorate config show --running | grep 'format = 3'");
 }
+
+#[test]
+fn nothing_is_changed_beside_agents_that_wait_for_the_cluster() {
+    let Some(machines) = Machines::new("beside_agents_that_wait") else { return };
+    machines.expect("setup n2 --no-file-system --start later --yes", 0, &[]);
+    let logins = machines.0.0.join("n2/login");
+    fs::write(&logins, "echo No route to host >&2; exit 255").unwrap();
+    machines.expect("service add one --port 8001 --is-off n2 --yes", 1, &["may have a later configuration"]);
+    fs::remove_file(logins).unwrap();
+
+    machines.run("n1", "rm wwid:naa.sdc");
+    let _agent = machines.start_agent(1);
+    wait_until("the agent answers", || machines.run("n1", "quorate config status; :").contains("is active here"));
+    let files = machines.files();
+    for command in ["service add one --port 8001", "cluster new-secret"] {
+        machines.expect(&format!("{command} --yes"), 1, &["waits to join the cluster on n1"]);
+    }
+    assert_eq!(machines.files(), files);
+}

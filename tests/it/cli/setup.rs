@@ -61,6 +61,13 @@ impl Machines {
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
     }
 
+    /// An agent that has ended without an error starts again when its machine has /etc/start.
+    pub(super) fn start_agent(&self, id: u8) -> Agent {
+        let agent = format!("quorate agent --die-with-parent --config /etc/quorate/config --emulate . --node {id}");
+        let script = format!("while {agent}; do until rm /etc/start 2>/dev/null; do sleep .1; done; done");
+        Agent::start(Command::new(self.0.0.join("bin/ssh")).args([format!("n{id}"), script]))
+    }
+
     pub(super) fn file(&self, host: &str) -> Option<String> {
         fs::read_to_string(self.0.0.join(host).join("quorate/cluster.toml")).ok()
     }
@@ -90,12 +97,7 @@ impl Running {
     /// Installs /etc/template, and starts the agents of n1 and n2.
     pub(super) fn from_template(machines: Machines) -> Running {
         machines.play(0, &[]);
-        let start = |id: u8| {
-            let agent = format!("quorate agent --die-with-parent --config /etc/quorate/config --emulate . --node {id}");
-            let script = format!("while {agent}; do until rm /etc/start 2>/dev/null; do sleep .1; done; done");
-            Agent::start(Command::new(machines.0.0.join("bin/ssh")).args([format!("n{id}"), script]))
-        };
-        let _agents = vec![start(1), start(2)];
+        let _agents = vec![machines.start_agent(1), machines.start_agent(2)];
         for host in ["n1", "n2"] {
             machines.run(host, "quorate wait --active --timeout 60");
         }
