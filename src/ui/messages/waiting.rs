@@ -107,6 +107,9 @@ impl Display for WithNames<'_, Waiting> {
             Waiting::Coordinator(node) => {
                 write!(f, "{} to admit this node. If this persists, see `status` there", WithNames(snapshot, node))
             }
+            Waiting::Config(config) if let Some((_, why)) = snapshot.agent.refused_config => {
+                write!(f, "configuration {config}, which the cluster used last. This node refuses it: {why}")
+            }
             Waiting::Config(config) => write!(
                 f,
                 "configuration {config}, which the cluster used last. This node gets it from a node that has it, from \
