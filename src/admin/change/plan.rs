@@ -49,6 +49,12 @@ impl<'a> Change<'a> {
         Some((proposer, *revision, before))
     }
 
+    /// Whether a machine's command is still that of 0.2, which keeps no texts. A dead node may have to be removed in the
+    /// middle of an upgrade.
+    fn is_old(&self, machine: &Survey) -> bool {
+        machine.one("quorate").starts_with("0.2.") && !self.goal.installs_package
+    }
+
     fn lines_to_allow(&self, machine: &Survey) -> Vec<String> {
         let mut lines = Vec::new();
         for service in self.cluster.services.iter() {
@@ -97,14 +103,14 @@ impl<'a> Change<'a> {
         };
         self.check_step(&self.with_given_secrets(before, &self.machines[proposer]), plan);
         let mut apply = "apply /dev/stdin --running-only".to_owned();
-        apply.extend((!is_old(&self.machines[proposer])).then(|| format!(" --base {base}")));
+        apply.extend((!self.is_old(&self.machines[proposer])).then(|| format!(" --base {base}")));
         let mut terms: String = options.is_off.iter().map(|node| format!(" --is-off {}", quote(node))).collect();
         terms.extend(options.force.then_some(" --force"));
         apply += &terms;
         apply.extend(options.timeout_s.map(|seconds| format!(" --timeout {seconds}")));
         // A change that one member refuses would stay pending on the others.
         plan.on_each(self.machines, "Let each member examine the change", Action::Examine, &|machine| {
-            let terms = if is_old(machine) { "" } else { &terms };
+            let terms = if self.is_old(machine) { "" } else { &terms };
             let mut command = format!("quorate config check /dev/stdin --running{terms}");
             if machine.host == self.machines[proposer].host {
                 command = format!("quorate config {apply} --dry-run");
@@ -112,7 +118,7 @@ impl<'a> Change<'a> {
             (machine.has("member") && node_of(self.cluster, machine).is_some()).then_some(command)
         });
         // A joining machine gets the text, with its secret, only after the cluster has accepted that machine.
-        self.store(&|machine| !machine.config.is_empty() && !is_old(machine), plan);
+        self.store(&|machine| !machine.config.is_empty() && !self.is_old(machine), plan);
         let text = format!("Apply version {} to the running cluster", self.cluster.version);
         plan.on(proposer, &text, Action::Propose, format!("quorate config {apply} --yes"));
     }
@@ -207,9 +213,9 @@ impl<'a> Change<'a> {
         plan.on_each(self.machines, "Install the configuration for quorate 0.2", Action::SendSource, &|machine| {
             let has_it = self.boots_with_it(machine) && !machine.has("old-initramfs");
             let compile = format!("{SAVE}\nquorate config compile {SOURCE} -o {INSTALLED}\n{REFRESH}");
-            (is_due(machine) && is_old(machine) && !has_it).then_some(compile)
+            (is_due(machine) && self.is_old(machine) && !has_it).then_some(compile)
         });
-        let is_due = |machine: &Survey| is_due(machine) && !is_old(machine);
+        let is_due = |machine: &Survey| is_due(machine) && !self.is_old(machine);
         for (text, late) in [("Build the initramfs", false), ("Prepare the start by systemd", true)] {
             plan.on_each(self.machines, text, Action::SendParcel, &|machine| {
                 if is_due(machine) && system::starts_late(machine) == late { self.boot_files(machine) } else { None }
@@ -254,10 +260,4 @@ impl<'a> Change<'a> {
         let reload = if settings.is_empty() { "" } else { "systemctl daemon-reload\n" };
         Some(format!("{settings}{INSTALL}{reload}{REFRESH}"))
     }
-}
-
-/// Whether a machine's command is still that of 0.2, which keeps no texts. A dead node may have to be removed in the
-/// middle of an upgrade.
-fn is_old(machine: &Survey) -> bool {
-    machine.one("quorate").starts_with("0.2.")
 }

@@ -51,6 +51,7 @@ pub fn decide(options: &Wishes, machines: &[Survey], origin: &Origin, ask: Ask<'
         Origin::File(draft) => amended(options, machines, draft, plan),
     };
     goal.is_off.clone_from(&options.is_off);
+    goal.installs_package = options.package.is_some();
     let cluster = goal.cluster.clone().map_or_else(|| goal.source.cluster(), Ok);
     for (index, network) in goal.choices.networks().enumerate() {
         let address = |machine| match cluster.as_ref().ok().and_then(|cluster| node_of(cluster, machine)) {
