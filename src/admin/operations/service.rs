@@ -147,8 +147,8 @@ fn change(session: &mut Session, request: &Request<'_>, is_repeat: bool) -> Resu
         session.source = with_disk;
         session.converge(Wishes::default());
         session.plan.warn(format!(
-            "The plan below makes {device} a data disk. A second one follows without a question: {}Configure service \
-             {}.",
+            "The plan below makes {device} a data disk. A second plan follows without a question: {}Configure \
+             service {}.",
             later.concat(),
             request.name
         ));

@@ -19,7 +19,8 @@ macro_rules! describing {
                 #[argh(option, arg_name = "directory")]
                 mount: Option<String>,
                 /// the shared disk, partition or logical volume for --mount, such as /dev/sdc or data2. A file system
-                /// on it is used as it is; an empty disk gets a volume group with ext4
+                /// on it is used as it is; an empty disk gets a volume group with ext4. A new disk needs no `disk add`.
+                /// Leave this out to have the nodes look for new disks, and list the empty ones
                 #[argh(option)]
                 disk: Option<String>,
                 /// make an XFS instead of an ext4
