@@ -22,6 +22,8 @@ pub(super) struct Entries {
     /// The list of keys.
     pub keys: Vec<(String, &'static Key)>,
     list: Vec<Entry>,
+    /// The positions in `list`, in the order of their paths.
+    by_path: Vec<usize>,
     /// Entries whose name resembles no key of their table.
     strays: Vec<Entry>,
     /// The tables whose header may be missing above the previous entry.
@@ -31,7 +33,8 @@ pub(super) struct Entries {
 impl Entries {
     /// Reserves room for `count` entries: a growing list would need it for two copies.
     pub(super) fn with_capacity(count: usize) -> Entries {
-        Entries { keys: keys(), list: Vec::with_capacity(count), strays: Vec::new(), headless: Vec::new() }
+        let (list, by_path) = (Vec::with_capacity(count), Vec::with_capacity(count));
+        Entries { keys: keys(), list, by_path, strays: Vec::new(), headless: Vec::new() }
     }
 
     /// Keeps an entry of `text`, or reports its mistake.
@@ -41,8 +44,7 @@ impl Entries {
         }
         let name = general(&entry.path);
         let (name, element) = name.strip_suffix("[]").map_or((&*name, false), |list| (list, true));
-        let first = self.list.iter().find(|first| first.path == entry.path);
-        let (refused, headless) = match (first, self.key(name)) {
+        let (refused, headless) = match (self.entry(&entry.path), self.key(name)) {
             (Some(first), _) => {
                 let ((line, _), table) = (line_and_column(text, first.at), parent(name).0);
                 let what = format!("this is already on line {line}; remove one of the two");
@@ -59,7 +61,10 @@ impl Entries {
         // A forgotten header misplaces all keys below it, and is one mistake.
         let is_reported = headless.iter().any(|table| self.headless.contains(table));
         self.headless = headless;
-        let Some(refused) = refused else { return self.list.push(entry) };
+        let Some(refused) = refused else {
+            self.by_path.insert(self.rank(&entry.path), self.list.len());
+            return self.list.push(entry);
+        };
         if is_reported {
             // The sum of the votes lacks those of that table.
             self.headless.iter().for_each(|table| findings.distrust(&format!("{table}.votes")));
@@ -123,7 +128,21 @@ impl Entries {
 
     /// The first entry at or below this path. A table can be written without a header of its own: `cluster.name = "c"`.
     fn at(&self, path: &str) -> Option<&Entry> {
-        self.list.iter().find(|entry| !path.is_empty() && is_within(&entry.path, path))
+        if path.is_empty() {
+            return None;
+        }
+        let later = self.by_path[self.rank(path)..].iter();
+        let alike = later.take_while(|at| self.list[**at].path.starts_with(path));
+        alike.filter(|at| is_within(&self.list[**at].path, path)).min().map(|at| &self.list[*at])
+    }
+
+    /// The number of entries whose paths sort before this one.
+    fn rank(&self, path: &str) -> usize {
+        self.by_path.partition_point(|at| *self.list[*at].path < *path)
+    }
+
+    fn entry(&self, path: &str) -> Option<&Entry> {
+        self.by_path.get(self.rank(path)).map(|at| &self.list[*at]).filter(|entry| entry.path == path)
     }
 
     pub(super) fn has(&self, path: &str) -> bool {
@@ -131,7 +150,7 @@ impl Entries {
     }
 
     pub(super) fn value(&self, path: &str) -> Option<&Value> {
-        self.list.iter().find(|entry| entry.path == path).map(|entry| &entry.value)
+        self.entry(path).map(|entry| &entry.value)
     }
 }
 
