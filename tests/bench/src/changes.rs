@@ -36,6 +36,7 @@ impl Changes {
     pub fn run(self) -> Result<()> {
         ensure!((1..=20).contains(&self.rounds), "--rounds must be between 1 and 20");
         let binary = fs::canonicalize(self.binary.map_or_else(build::local, Ok)?)?;
+        process::be_quiet();
         println!("least / median / most, in ms");
         for (nodes, resources) in [(2, 1), (2, 250), (16, 1), (16, 250)] {
             let cluster = Cluster::start(&binary, nodes, resources)?;
