@@ -103,7 +103,7 @@ fn open(options: Options<'_>, request: &Request<'_>) -> Result<Session, Stop> {
 fn open_with(options: Options<'_>, before: &'static str) -> Result<Session, Stop> {
     let session = Session::open(options, &[], (before, ""))?;
     let is_running = session.hosts.surveys.iter().any(|machine| machine.has("member"));
-    if let Some(name) = session.off.first().filter(|_| !is_running) {
+    if !is_running && let Some(name) = session.off.first() {
         let why = "may have a later configuration, which this change would undo. Make it when the cluster runs.";
         return Err(format!("{name} is off, and {why}").into());
     }
