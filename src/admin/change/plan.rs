@@ -49,8 +49,8 @@ impl<'a> Change<'a> {
         Some((proposer, *revision, before))
     }
 
-    /// Whether a machine's command is still that of 0.2, which keeps no texts. A dead node may have to be removed in the
-    /// middle of an upgrade.
+    /// Whether a machine's command is still that of 0.2, which keeps no texts. A dead node may have to be removed in
+    /// the middle of an upgrade.
     fn is_old(&self, machine: &Survey) -> bool {
         machine.one("quorate").starts_with("0.2.") && !self.goal.installs_package
     }
@@ -123,7 +123,7 @@ impl<'a> Change<'a> {
         plan.on(proposer, &text, Action::Propose, format!("quorate config {apply} --yes"));
     }
 
-    /// Such agents keep their configuration, and one of them may be waiting for a later one than any that is known here.
+    /// Such agents keep their configuration, and may be waiting for a later one than any that is known here.
     fn refuse_beside_waiting_agents(&self, options: &Wishes, plan: &mut Plan) {
         let Some((base, _)) = self.goal.base.as_ref().filter(|(base, _)| *base != self.revision) else { return };
         let is_running = self.machines.iter().any(|machine| machine.has("member"));
