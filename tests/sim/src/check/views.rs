@@ -161,6 +161,10 @@ impl Checker {
     /// A node treats this view as committed.
     pub fn committed(&mut self, now: Micros, view: &View) {
         self.view_seen(now, view);
+        // A machine that was restored from a snapshot may adopt a disk by a view whose name is known already.
+        if !view.holds_qdisk {
+            self.qdisk_adopted(view.qdisk_uuid);
+        }
         let known = &self.views[&view.id];
         if known.committed.is_some() {
             return;
@@ -181,9 +185,6 @@ impl Checker {
         };
         if let Err((checker, text)) = judged {
             self.fail(checker, now, format!("view {} is treated as committed {text}", view.id));
-        }
-        if !view.holds_qdisk {
-            self.qdisk_adopted(view.qdisk_uuid);
         }
         self.views.get_mut(&view.id).expect("just seen").committed = Some(now);
         if self.latest.is_none_or(|latest| self.views[&view.id].is_after(&self.views[&latest])) {
