@@ -444,7 +444,7 @@ impl ServiceReport {
         ServiceReport { state: State::Found, has_writer: false, obstacle: None, finding: Some(finding), ..self }
     }
 
-    /// Rule S14: does the node keep the first resources, while it stops the others for a change?
+    /// Rule S14: does the node still have resources, while it stops some or all of them for a change?
     pub fn keeps_a_part(&self) -> bool {
         self.was_here && self.state == State::Unknown && self.obstacle == Some(Obstacle::OldConfig)
     }

@@ -168,7 +168,8 @@ impl Supervisor {
         match self.instances.iter().find(|instance| instance.spec.id == spec.id && !instance.awaits_outdated()) {
             // Rule S14: it never had the resource that another member has found, so the two are in no conflict.
             Some(it) if it.is_yielding => {
-                ServiceReport { busy: true, obstacle: Some(Obstacle::OldConfig), ..ServiceReport::default() }
+                let (was_here, obstacle) = (it.was_here, Some(Obstacle::OldConfig));
+                ServiceReport { busy: true, was_here, obstacle, ..ServiceReport::default() }
             }
             Some(it) if it.spec.is_unchanged(spec) => {
                 let report = it.report(obstacle(it, system, cx), cx.now_ms);

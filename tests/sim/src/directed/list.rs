@@ -562,6 +562,7 @@ macro_rules! each_directed_scenario {
             s14_gained_resource_waits_for_an_outdated_service_on_the_owner,
             s14_shed_device_keeps_its_taint,
             s14_kept_resources_keep_a_rival_away,
+            s14_service_that_yields_keeps_a_rival_away,
             x9_gained_device_is_released,
             x9_shed_device_is_guarded_before_another_node_gets_it,
             x9_failed_release_costs_no_kept_resource,

@@ -2,10 +2,10 @@
 
 use std::ops::Range;
 
-use quorate::base::ServiceSet;
 use quorate::base::directives::{Flags, Verb};
 use quorate::base::service::Operation::{self, Check, Probe, Start, Stop};
 use quorate::base::service::State;
+use quorate::base::{ServiceId, ServiceSet};
 use quorate::cluster::services::spec::ServiceSpec;
 
 use super::*;
@@ -154,6 +154,22 @@ pub(super) fn s14_kept_resources_keep_a_rival_away() {
     });
     wait(&mut world, 20 * S);
     assert_eq!((world.answering(ADDRESS), world.holders_of(DB_ADDRESS)), (set(&[2]), set(&[])));
+}
+
+/// S14: nor that of a service which its owner gives up for a gained resource, before that stop has ended.
+pub(super) fn s14_service_that_yields_keeps_a_rival_away() {
+    let mut world = started(&[web_with(GROUP..ADDRESS + 1), db_with(SECOND_MOUNT..SECOND_ADDRESS, 3)]);
+    world.hang_disk(node(3), 0, world.now() + 7 * S);
+    wait(&mut world, 10 * S);
+    world.add_defect(Defect::Slow, set(&[2]), DAEMON, FOREVER);
+    reconfigure(&mut world, |settings| {
+        let rival = db_with(DB_ADDRESS..DB_ADDRESS + 1, 2);
+        settings.services[0] = web_with(GROUP..SECOND_ADDRESS + 1);
+        settings.services[1] = ServiceSpec { id: ServiceId(9), apart_from: ServiceSet::of(0), ..rival };
+    });
+    reach(&mut world, "the rival runs", |world| world.holders_of(DB_ADDRESS) == set(&[2]));
+    assert!(!world.holders_of(GROUP).contains(node(2)));
+    holds(&world);
 }
 
 /// X9: the owner still guards a device that another service has had, and has to lift that guard.
