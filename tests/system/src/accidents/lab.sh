@@ -132,7 +132,7 @@ define_quorate() {
 	sed -nE 's/^directory/mount/; s/^(mount|unit|agent|program) = .(.*).$/\1 \2/p' /root/cluster.toml \
 		>/etc/quorate/allowed
 	quorate config compile /root/cluster.toml -o /etc/quorate/config
-	[ "$(hostname)" != node1 ] || quorate config apply /root/cluster.toml --yes --timeout 100
+	[ "$(hostname)" != node1 ] || quorate config apply /root/cluster.toml --yes --timeout 100 ${FORCE:+--force}
 }
 
 toml() {
