@@ -101,6 +101,13 @@ impl<'a> Change<'a> {
             });
             return self.store(&|machine| machine.config.is_empty() && !machine.host.is_empty(), plan);
         };
+        // The change would stay pending, and become active long after this command has failed.
+        if self.machines[proposer].has("inquorate") && !options.force {
+            plan.refuse(format!(
+                "{} has no quorum, so the cluster cannot agree on a change. `quorate status` there says why.",
+                self.machines[proposer].name()
+            ));
+        }
         self.check_step(&self.with_given_secrets(before, &self.machines[proposer]), plan);
         let mut apply = "apply /dev/stdin --running-only".to_owned();
         apply.extend((!self.is_old(&self.machines[proposer])).then(|| format!(" --base {base}")));

@@ -136,6 +136,7 @@ for script in init-bottom/dropbear local-bottom/clevis; do
 done
 
 [ -z "$agent" ] || fact "gate $(quorate gate --json)"
+[ -z "$agent" ] || quorate wait --quorate --timeout 0 >/dev/null || [ $? != 7 ] || echo inquorate
 [ -z "$agent" ] || fact "nodes $(quorate nodes --json)"
 [ -z "$agent" ] || fact "data-disks $(quorate keys --json)"
 for result in /run/quorate/tested/*; do

@@ -322,3 +322,17 @@ fn nothing_is_changed_beside_agents_that_wait_for_the_cluster() {
     }
     assert_eq!(machines.files(), files);
 }
+
+#[test]
+fn a_cluster_without_quorum_gets_no_change_that_could_become_active_later() {
+    let Some(machines) = Machines::new("a_cluster_without_quorum") else { return };
+    machines.expect("config new n2 --qdisk none --no-file-system --yes -o /etc/template", 0, &[]);
+    machines.run("n1", &format!("echo '{TIMING}' >>/etc/template"));
+    let Running { machines, .. } = &Running::from_template(machines);
+    let revision = machines.revision();
+    machines.run("n2", "ip route add blackhole 10.0.0.1");
+    machines.run("n1", "while quorate wait --quorate --timeout 0; do sleep .2; done 2>&1");
+    machines.expect("service add one --port 8001 --yes", 1, &["n1 has no quorum"]);
+    let active = machines.active("n1");
+    assert!(active["revision"] == revision && active["pending"].is_null(), "{active}");
+}
