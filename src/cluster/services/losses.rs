@@ -3,7 +3,7 @@
 use super::overview::Overview;
 use super::spec::{ResourceSpec, Role, ServiceSpec};
 use crate::base::directives::Flags;
-use crate::base::service::Obstacle;
+use crate::base::service::{Obstacle, State};
 use crate::base::{NodeId, NodeSet, ServiceId};
 
 /// A service that a change would leave down.
@@ -51,7 +51,9 @@ impl Overview<'_> {
         (0..self.specs.len()).find(|service| {
             let old = &self.specs[*service];
             let is_removed = next.iter().all(|kept| kept.id != old.id);
-            is_removed && new.shares_a_resource(old) && !self.owners(*service).is_empty()
+            // One that fails everywhere has an owner during each attempt, and nothing to lose.
+            let runs = self.owners(*service).iter().any(|node| self.report(*service, node).state == State::Running);
+            is_removed && runs && new.shares_a_resource(old)
         })
     }
 

@@ -685,6 +685,12 @@ pub(super) fn s8_change_without_a_place_is_foreseen() {
         let renamed = ServiceSpec { id: quorate::base::ServiceId(9), ..web(&[listed]) };
         assert_eq!(world.first_loss(node(1), &[renamed, db(&[3, 2])]).map(|loss| loss.why), why);
     }
+    world.add_defect(Defect::Hangs(Start), set(&[2, 3]), GROUP, FOREVER);
+    command(&mut world, Verb::Restart, 0);
+    wait(&mut world, 3 * S);
+    assert_eq!(world.holders_of(GROUP), set(&[2]));
+    let renamed = ServiceSpec { id: quorate::base::ServiceId(9), ..web(&[1]) };
+    assert_eq!(world.first_loss(node(1), &[renamed, db(&[3, 2])]), None, "it does not run");
 }
 
 /// S11: a `check` that has never passed is only told. Once it has passed, its failure restarts the daemon.
