@@ -111,8 +111,10 @@ impl World {
         };
         // S15: a restart in place leaves an optional resource whose stop has failed.
         let is_left = |later: Resource| later >= needed_of(spec).end && host.stuck.contains(&later);
-        // A change may merge two services. A resource that the other one has started does not rest on this one.
-        let mut later = host.held.range(resource + 1..all.end).filter(|(_, held)| held.service == spec.id);
+        // A change may merge two services. A resource that the other one still has does not rest on this one.
+        let is_anothers = |service| service != spec.id && host.specs.iter().any(|other| other.id == service);
+        let started = host.held.range(resource + 1..all.end).filter(|(_, held)| held.by_agent);
+        let mut later = started.filter(|(_, held)| !is_anothers(held.service));
         let is_later_held = later.any(|(it, _)| !is_left(*it));
         let is_configured = configured.is_some_and(|configured| have_same_resources(configured, spec));
         let rules = [
