@@ -8,6 +8,7 @@ use super::dlm::lockspaces::Lockspaces;
 use super::net::peers::Peers;
 use super::storage::data_disks::DataDisks;
 use super::storage::disks::{NOT_THERE, PrJob, QdiskJob, QdiskThread, QdiskWork};
+use super::storage::logins::Logins;
 use super::workload::Workload;
 use super::workload::gate;
 use crate::base::limits::DATA_DISKS_MAX;
@@ -64,6 +65,8 @@ pub struct Machine {
     pub lockspaces: Option<Lockspaces>,
     /// The data disks.
     pub disks: Box<DataDisks>,
+    /// The logins that end the sessions of fenced nodes.
+    pub logins: Logins,
     /// Operations that were not started, to be reported to the core.
     pub refused: Deque<Refused, REFUSED_MAX>,
     /// The mounts and the workload.
@@ -113,6 +116,9 @@ impl Machine {
                 }
             }
             Action::Flush { disk, op } => self.disks.flush(usize::from(*disk), *op),
+            Action::EndSessions { op, not_after_ms, disks, writers } => {
+                self.logins.ask((*op, *not_after_ms), *disks, writers, cluster);
+            }
             Action::Lockspace { op, name, command } => {
                 let lockspaces = self.lockspaces.as_mut();
                 if lockspaces.is_none_or(|lockspaces| lockspaces.submit(*op, *name, *command).is_err()) {
@@ -239,6 +245,7 @@ mod tests {
             slot: None,
             lockspaces: None,
             disks: DataDisks::new(Vec::new()),
+            logins: Logins::start(true).unwrap(),
             refused: Deque::new(),
             workload: Workload::new(&cluster, None, true, 0).unwrap(),
             mark_boot: true,

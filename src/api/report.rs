@@ -314,6 +314,7 @@ pub struct DataDisk {
     pub abort: Option<bool>,
     pub persist: Option<bool>,
     pub queued_writes_ms: Option<u32>,
+    pub evidence: Option<String>,
 }
 
 #[derive(Debug, Clone, Deserialize)]

@@ -16,6 +16,11 @@ impl<const N: usize> Text<N> {
         Text(core::array::from_fn(|at| line.get(at).copied().unwrap_or(b' ')))
     }
 
+    /// Does it have this character?
+    pub fn contains(&self, byte: u8) -> bool {
+        self.0.contains(&byte)
+    }
+
     /// The beginning of a formatted text.
     pub fn written(text: impl Display) -> Text<N> {
         struct Beginning<const N: usize>(heapless::Vec<u8, N>);

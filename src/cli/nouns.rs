@@ -13,7 +13,7 @@ use super::control::show::{
 use super::disk::check_disk::CheckDiskCommand;
 use super::mount::{MountCommand, UmountCommand};
 use super::operations::cluster::{
-    DestroyCluster, NewSecret, RebootCluster, RestartCluster, StartCluster, StopCluster, UpgradeCluster,
+    DestroyCluster, NewSecret, RebootCluster, RestartCluster, SetEvidence, StartCluster, StopCluster, UpgradeCluster,
 };
 use super::operations::disk::{AddDisk, RemoveDisk};
 use super::operations::fs::{CheckFileSystem, CreateFileSystem, GrowFileSystem};
@@ -99,6 +99,7 @@ noun!(
     Reboot(RebootCluster),
     Upgrade(UpgradeCluster),
     NewSecret(NewSecret),
+    Evidence(SetEvidence),
     Test(TestCluster),
     Destroy(DestroyCluster),
     Fences(FencesCommand),

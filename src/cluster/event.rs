@@ -13,6 +13,7 @@ use crate::base::{
 };
 use crate::config;
 use crate::disk::{DiskError, Image, Slot};
+use crate::scsi::sessions::Progress;
 use crate::scsi::{PrCommand, PrError, PrOutcome};
 use crate::wire::Message;
 
@@ -71,6 +72,13 @@ pub enum Event<'a> {
         op: Op,
         /// The disk has carried out both the read and the flush.
         good: bool,
+    },
+    /// The result of `EndSessions`.
+    SessionsEnded {
+        /// The number of that action.
+        op: Op,
+        /// How far its logins have come.
+        progress: Progress,
     },
     /// A path to the data disk with this index has failed with writes in flight, which the target may still hold. This
     /// precedes the `PrDone` of each command that was issued after the failure, which may confirm a stop (rule V7).
@@ -227,6 +235,19 @@ pub enum Action {
         /// Number of the operation.
         op: Op,
     },
+    /// Make the next login that ends a session which these incarnations had with these disks on LIO. The result is
+    /// `SessionsEnded`. The action is repeated with its number until that says `Over`, and another number replaces it.
+    /// One without disks drops the lists of sessions, and has no result.
+    EndSessions {
+        /// Number of the operation.
+        op: Op,
+        /// See `QdiskWrite`.
+        not_after_ms: u64,
+        /// The data disks.
+        disks: DiskSet,
+        /// The fenced incarnations. None of their nodes is a member.
+        writers: Incarnations,
+    },
     /// Give the kernel a command for one of its lockspaces. The result is `LockspaceDone`. At most one `Lockspace` or
     /// `Disconnect` is in flight.
     Lockspace {
@@ -337,6 +358,8 @@ pub enum TargetRefusal {
     /// Another node has the same NVMe host identifier. The refusal lasts until the next boot: if this node registered
     /// once the other one is fenced, that one could write again.
     SharedHostId,
+    /// It is LIO, `fencing.evidence` is on, and this machine's initiator name has capitals.
+    Capitals,
     /// It does not support PREEMPT AND ABORT. `fencing.abort = "preferred"` accepts that.
     NoPreemptAbort,
     /// It cannot keep registrations over a power loss. `fencing.persist = "preferred"` accepts that.
@@ -574,7 +597,7 @@ impl Settings {
             u32::from(*shares_lun),
             u32::from(*wait_for_all),
         ];
-        let fencing =
+        let waits =
             [demand(fencing.abort), demand(fencing.persist), fencing.queued_writes_ms, fencing.trust_abort.into()];
         let mut digest = CRC32C.digest();
         digest.update(&config_version.to_le_bytes());
@@ -582,7 +605,11 @@ impl Settings {
         votes.iter().for_each(|votes| digest.update(&votes.to_le_bytes()));
         numbers.iter().chain(&data_disks.0).for_each(|number| digest.update(&number.to_le_bytes()));
         timing.each(&mut |number| digest.update(&number.to_le_bytes()));
-        fencing.iter().for_each(|number| digest.update(&number.to_le_bytes()));
+        waits.iter().for_each(|number| digest.update(&number.to_le_bytes()));
+        // Without the setting, the stamp is that of quorate 0.2.
+        if fencing.evidence {
+            digest.update(b"evidence");
+        }
         services.iter().for_each(|service| digest.update(&service.digest.to_le_bytes()));
         ConfigStamp { version: *config_version, digest: digest.finalize() }
     }

@@ -2,6 +2,7 @@
 //! `dismiss`.
 
 use crate::base::{DiskSet, Incarnation, NodeId, NodeSet, ViewId};
+use crate::scsi::sessions::Gap;
 
 /// Size of the departure history. When it is full, the oldest entry is dropped.
 pub const DEPARTURES_MAX: usize = 16;
@@ -92,6 +93,38 @@ pub enum DepartureReason {
     Rebooted,
 }
 
+/// How the wait for the queued writes of fenced nodes ends. Of several disks, the last in this order stands for all.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum WaitEnd {
+    /// The target shows that the writes are over.
+    Evidence,
+    /// The target has answered the abort, and `trust_abort` is set.
+    TrustedAbort,
+    /// The timer decides.
+    Timer(NoEvidence),
+    /// The target leaves a login open, so the long timer decides.
+    OpenLogin,
+}
+
+/// Why a wait has no evidence.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum NoEvidence {
+    /// `fencing.evidence` is off.
+    Off,
+    /// The target is of no kind that gives any.
+    Target,
+    /// A node that may have writes queued is a member again.
+    Rebooted,
+    /// There may be writes that no key names.
+    UnknownWriters,
+    /// The writers may not have run with the setting.
+    WasOff,
+    /// Somebody else has removed a key, or may have.
+    NotOwnFence,
+    /// A session was not ended.
+    Sessions(Gap),
+}
+
 /// An incarnation that was a member and was evicted, or has left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Departure {
@@ -108,6 +141,8 @@ pub struct Departure {
     /// When this node learned that the view, or a later one, is active. The incarnation was proven fenced before
     /// that.
     pub activated_ms: Option<u64>,
+    /// How the wait for its queued writes has ended. Only the coordinator of that activation knows.
+    pub wait_end: Option<WaitEnd>,
     /// An operator has admitted the node since then, in spite of its failures.
     pub tolerated: bool,
 }
@@ -121,4 +156,6 @@ pub struct LastingAlarms {
     pub returned_keys: NodeSet,
     /// The removed data disks that have kept the key of this node, or of a former member.
     pub keys_left: DiskSet,
+    /// This node has ended a fence while the target left a login open. Writes may have landed later.
+    pub has_open_login: bool,
 }

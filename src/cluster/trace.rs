@@ -1,6 +1,7 @@
 //! The events that the core writes to its log. `ui::messages::events` has the text of each.
 
 use super::event::{DiskRole, SelfFence, TargetRefusal};
+use super::requests::WaitEnd;
 use crate::base::directives::{Amendment, ServiceRequest};
 use crate::base::service::{Failure, State};
 use crate::base::{
@@ -50,6 +51,8 @@ pub enum Trace {
     },
     /// Only members can write, and a timer decides when the writes in the target's queue have ended.
     Draining(DrainWait),
+    /// Alarm: a fence ends although the target has left a login open.
+    LoginLeftOpen,
     /// On every data disk, only the members of this view can write.
     Proven(ViewId),
     /// This node's key is on every data disk.
@@ -219,6 +222,8 @@ pub struct DrainWait {
     pub disk: u8,
     /// The target aborts, but this node has no answer to an abort of every writer.
     pub unanswered: bool,
+    /// How it ends, as things stand.
+    pub end: WaitEnd,
 }
 
 /// An entry of the event log about services.

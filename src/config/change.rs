@@ -179,7 +179,8 @@ fn keeps_identity(old: &Node, after: &Cluster) -> Result<(), CheckError> {
 impl Fencing {
     /// Can a running node change to `next`? Only the wait for queued writes may differ, since each fence reads it anew.
     pub fn may_become(self, next: Fencing) -> bool {
-        Fencing { queued_writes_ms: next.queued_writes_ms, trust_abort: next.trust_abort, ..self } == next
+        let Fencing { queued_writes_ms, trust_abort, evidence, .. } = next;
+        Fencing { queued_writes_ms, trust_abort, evidence, ..self } == next
     }
 }
 

@@ -26,6 +26,9 @@ pub const QUEUED_WRITES_MS: u32 = 7000;
 /// The wait for a SCSI abort whose answer is missing. An abort of six writes took 5.3 s on a disk of one write a
 /// second.
 pub const ABORT_MS: u32 = 10_000;
+/// How long a fence waits for a login that the target leaves open. A target that holds writes does that, but so does
+/// one whose logins have deadlocked.
+pub const OPEN_LOGIN_MS: u32 = 120_000;
 
 /// Prefix length of an address: 24 with IPv4 and 64 with IPv6, except for loopback addresses.
 pub const fn prefix(ip: IpAddr) -> u8 {

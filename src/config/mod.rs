@@ -220,7 +220,12 @@ impl Cluster {
     pub fn setting_of_format_3(&self) -> Option<&'static str> {
         let has_optional = self.services.iter().any(|service| service.resources.iter().any(|it| it.optional));
         let has_wwid = self.data.iter().any(|disk| disk.wwid.is_some());
-        let settings = [(has_optional, "optional"), (has_wwid, "wwid"), (self.given_up.is_some(), "given_up")];
+        let settings = [
+            (has_optional, "optional"),
+            (has_wwid, "wwid"),
+            (self.given_up.is_some(), "given_up"),
+            (self.fencing.evidence, "evidence"),
+        ];
         settings.into_iter().find_map(|(is_used, name)| is_used.then_some(name))
     }
 

@@ -209,7 +209,7 @@ show_as! {
 impl Show for bool {
     fn show(&self, key: &'static Key, out: &mut Lines<'_>) -> fmt::Result {
         // quorate 0.2 can read the text of a configuration that uses nothing new.
-        if key.name == "optional" && !self { Ok(()) } else { out.line(key, self) }
+        if matches!(key.name, "optional" | "evidence") && !self { Ok(()) } else { out.line(key, self) }
     }
 }
 

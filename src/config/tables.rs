@@ -289,6 +289,9 @@ table! {
         /// Skip the wait of `queued_writes_ms` once the storage has answered PREEMPT AND ABORT. Set it only if you know
         /// that the storage of every data disk ends the fenced node's writes before it answers.
         trust_abort: bool = false;
+        /// End the wait of `queued_writes_ms` as soon as the storage shows that the fenced node's writes are over. That
+        /// works on LIO with open-iscsi, and on Linux's NVMe target. Needs format 3.
+        evidence: bool = false;
     }
 }
 

@@ -305,6 +305,9 @@ fn fencing(facts: &Facts<'_>, emit: Emit<'_>) {
     emit(Trouble::Blocked.after(BRIEF_MS).of_nodes(status.blockers()).outage());
     let owners = status.nodes.iter().map(|node| node.returned_keys).fold(NodeSet::EMPTY, NodeSet::union);
     emit(Trouble::ReturnedKey.after(BRIEF_MS).of_nodes(owners));
+    if status.alarms.has_open_login {
+        emit(Trouble::OpenLogin.after(0));
+    }
     emit(Trouble::KeptOut.after(BRIEF_MS).of_nodes(status.nodes_with(|node| node.kept_out_ms > 0)));
     if facts.host.has_unfenced_mount {
         emit(Trouble::Unfenced.after(BRIEF_MS));

@@ -80,6 +80,7 @@ troubles! {
     Paths, "paths", Degraded, "a data disk has paths that are not in use";
     Multipathd, "multipathd", Degraded, "the settings of multipathd could undo a fence";
     RootDisk, "root-disk", Degraded, "this node's root disk fails or hangs";
+    OpenLogin, "open-login", Degraded, "a fence has ended while the target may have held writes";
     DiskChange, "disk-change", Degraded, "a change of the data disks is not finished";
     KeyLeft, "key-left", Degraded, "a removed data disk still has a reservation key";
     ChangePending, "change-pending", Degraded, "a new configuration has not become active";

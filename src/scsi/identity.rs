@@ -10,6 +10,8 @@ const PAGE_CODE: u8 = 0x83;
 const NAA: u8 = 3;
 /// The designator type of a name in text form, which Linux prefers to all others (`designator_prio` in scsi_lib.c).
 const SCSI_NAME_STRING: u8 = 8;
+/// Association and type of the designator with the relative target port.
+const TARGET_PORT: u8 = 0x14;
 /// The first bytes of an NAA name with LIO's company id, 001405h. The last four bits belong to the serial number.
 const LIO_NAA: u32 = 0x6001_4050;
 /// Association and type of the designators that follow the NAA name on LIO: T10 vendor id, relative target port, target
@@ -35,6 +37,12 @@ pub fn names(page: &[u8], wwid: &str) -> bool {
         }
         _ => false,
     })
+}
+
+/// The relative target port through which the page has come. They are numbered from 1.
+pub fn target_port(page: &[u8]) -> Option<u16> {
+    let (_, name) = designators(page).find(|(kind, _)| *kind == TARGET_PORT)?;
+    name.last_chunk().map(|port| u16::from_be_bytes(*port)).filter(|port| *port != 0)
 }
 
 /// Decodes the answer to `PrCommand::Identify`.

@@ -2,16 +2,19 @@
 //!
 //! One `PrCommand` is one CDB, and one `PrOutcome` is its result. `cdb` encodes commands, `sense::outcome` decodes
 //! results, and `reply` decodes the data of PR IN commands. `target` models a SCSI target, for the simulator and the
-//! emulated disk. `nvme` carries out the same commands on NVMe.
+//! emulated disk. `nvme` carries out the same commands on NVMe. `sessions` and `login` end the iSCSI sessions of
+//! fenced nodes.
 
 pub mod cdb;
 pub mod identity;
+pub mod login;
 pub mod nvme;
 pub mod paths;
 pub mod quirks;
 pub mod reply;
 mod request;
 pub mod sense;
+pub mod sessions;
 pub mod target;
 mod text;
 
@@ -238,6 +241,8 @@ pub enum PrError {
     Overflow,
     /// Not registered, because another node of the cluster is registered under this machine's NVMe host identifier.
     SharedHostId,
+    /// Not registered, because `fencing.evidence` is on and the initiator's name has capitals.
+    Capitals,
     /// The answer cannot be decoded.
     Malformed,
     /// Any other status or sense key. According to SPC the command was not executed.

@@ -64,16 +64,29 @@ pub fn reservation(data: &[u8]) -> PrOutcome {
 /// of variable length.
 pub fn registrants(data: &[u8]) -> PrOutcome {
     let mut all = Vec::new();
-    each_registrant(data, |key, id| all.push(Registrant { key, port: id.port()? }).map_err(|_| PrError::Overflow))?;
+    each_registrant(data, |Registration { key, initiator, .. }| {
+        all.push(Registrant { key, port: initiator.port()? }).map_err(|_| PrError::Overflow)
+    })?;
     Ok(PrReply::Registrants(all))
 }
 
-/// Decodes READ FULL STATUS one registration at a time, including the initiator names.
+/// A descriptor of READ FULL STATUS.
+#[derive(Debug, Clone, Copy)]
+pub struct Registration<'a> {
+    /// The key.
+    pub key: PrKey,
+    /// The relative target port; `None` if the registration is for all of them.
+    pub target_port: Option<u16>,
+    /// The initiator port.
+    pub initiator: TransportId<'a>,
+}
+
+/// Decodes READ FULL STATUS one registration at a time, including the initiator names. Returns PRGENERATION.
 pub fn each_registrant<'a>(
     data: &'a [u8],
-    mut take: impl FnMut(PrKey, TransportId<'a>) -> Result<(), PrError>,
-) -> Result<(), PrError> {
-    let (_, list_bytes) = header(data)?;
+    mut take: impl FnMut(Registration<'a>) -> Result<(), PrError>,
+) -> Result<u32, PrError> {
+    let (generation, list_bytes) = header(data)?;
     if list_bytes > FULL_STATUS_BYTES_MAX - REPLY_HEADER_BYTES {
         return Err(PrError::Overflow);
     }
@@ -86,10 +99,12 @@ pub fn each_registrant<'a>(
         if key.0 == 0 {
             return Err(PrError::Malformed);
         }
-        take(key, TransportId(id))?;
+        let is_for_all_ports = fixed[12] & 0x02 != 0;
+        let target_port = (!is_for_all_ports).then(|| u16::from_be_bytes([fixed[18], fixed[19]]));
+        take(Registration { key, target_port, initiator: TransportId(id) })?;
         list = rest;
     }
-    Ok(())
+    Ok(generation)
 }
 
 /// A TransportID, which names an initiator port (SPC-4 7.6.4).
@@ -119,6 +134,17 @@ impl<'a> TransportId<'a> {
     fn name(self) -> Option<&'a [u8]> {
         let text = self.0.get(4..).filter(|_| self.protocol() == Some(TransportId::ISCSI))?;
         text.split(|byte| matches!(byte, 0 | b',')).next()
+    }
+
+    /// The name and the ISID of an iSCSI session, if the TransportID has the longer format.
+    pub fn iscsi_session(self) -> Option<(&'a str, [u8; 6])> {
+        let name = self.name()?;
+        let digits = self.0.get(4 + name.len()..)?.strip_prefix(b",i,0x")?.split(|byte| *byte == 0).next()?;
+        if digits.len() != 12 || !digits.iter().all(u8::is_ascii_hexdigit) {
+            return None;
+        }
+        let [_, _, isid @ ..] = u64::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()?.to_be_bytes();
+        Some((str::from_utf8(name).ok()?, isid))
     }
 
     /// The port identifier. `Malformed` if the TransportID is truncated.

@@ -93,6 +93,7 @@ impl fmt::Display for PrError {
             PrError::Multipath => f.write_str("not sent, the disk belongs to dm-multipath"),
             PrError::Overflow => f.write_str("too many keys"),
             PrError::SharedHostId => f.write_str("another node has this machine's NVMe host ID"),
+            PrError::Capitals => f.write_str("the initiator name has capitals"),
             PrError::Malformed => f.write_str("malformed answer"),
             PrError::Other { status, sense_key } => write!(f, "status {status:02x} sense key {sense_key:x}"),
         }

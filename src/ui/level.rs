@@ -105,6 +105,7 @@ pub fn kind_of(what: &AgentEvent) -> Option<(Kind, Option<NodeId>)> {
         | Trace::QdiskRepaired(_)
         | Trace::QdiskSlotUnrecoverable(_)
         | Trace::StepUnfinished
+        | Trace::LoginLeftOpen
         | Trace::KeyReturned { .. }
         | Trace::KeyReturnReported { .. }
         | Trace::ReservationLost { .. }

@@ -14,7 +14,7 @@ use crate::cluster::leaving;
 use crate::cluster::plocks::report::{Notice, Report};
 use crate::cluster::requests::{Departure, DepartureReason};
 use crate::cluster::services::{Overview, ServiceRefused};
-use crate::cluster::status::{NodeStatus, Stage, Status};
+use crate::cluster::status::{Barrier, DataStatus, NodeStatus, Stage, Status};
 use crate::cluster::trace::Trace;
 use crate::config::defaults::MAX_PAUSE_MS;
 use crate::config::{Cluster, Mount};
@@ -135,6 +135,8 @@ pub struct DiskInfo {
     pub user: Option<Text<OUTPUT_LINE_BYTES_MAX>>,
     /// Why its last command has failed, if this machine knows.
     pub outage: Option<Outage>,
+    /// This machine has registered on it through an iSCSI session of its own.
+    pub is_on_iscsi: bool,
 }
 
 /// Why a machine does not reach a disk.
@@ -531,6 +533,12 @@ impl<'a> Snapshot<'a> {
     pub fn drained(&self) -> NodeSet {
         let drained = self.agent.services.overview.map_or(NodeSet::EMPTY, |overview| overview.view.directives.drained);
         drained.iter().filter(|node| self.agent.cluster.node(*node).is_some()).collect()
+    }
+
+    /// The evidence that this node can get from a data disk. A login needs a session of its own.
+    pub fn barrier(&self, disk: &DataStatus) -> Option<Barrier> {
+        let is_on_iscsi = self.agent.disks.get(usize::from(disk.index)).is_some_and(|info| info.is_on_iscsi);
+        disk.barrier.filter(|barrier| *barrier == Barrier::Abort || is_on_iscsi)
     }
 
     /// Device of a data disk.

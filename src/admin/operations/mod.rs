@@ -9,6 +9,7 @@ pub(crate) mod apply;
 pub(crate) mod cluster;
 pub(crate) mod cluster_test;
 pub(crate) mod disk;
+pub(crate) mod evidence;
 pub(crate) mod forget;
 pub(crate) mod fs_check;
 pub(crate) mod fs_create;

@@ -46,6 +46,7 @@ pub fn decide(options: &Wishes, machines: &[Survey], origin: &Origin, ask: Ask<'
             if let Some(disk) = choices.data.first() {
                 disk_tests::add_known_settings(&machines[0], disk, &mut source);
             }
+            disk_tests::add_evidence(machines, &[], &mut source);
             Goal { cluster: source.cluster().ok(), source, choices, is_new: true, ..Goal::default() }
         }
         Origin::File(draft) => amended(options, machines, draft, plan),
@@ -63,6 +64,7 @@ pub fn decide(options: &Wishes, machines: &[Survey], origin: &Origin, ask: Ask<'
         checks::addresses(machines, &addresses, plan);
     }
     cluster.iter().for_each(|cluster| system::check(machines, cluster, plan));
+    cluster.iter().for_each(|cluster| disk_tests::check_evidence(machines, cluster, plan));
     checks::file_system(&goal.choices, machines, plan);
 
     let nodes = cluster.as_ref().map_or(machines.len(), |cluster| cluster.nodes.len());

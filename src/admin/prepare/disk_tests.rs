@@ -11,6 +11,12 @@ use crate::api::report::Keys;
 use crate::config::Cluster;
 use crate::config::device::lun_of;
 
+/// The line for `[fencing]` that a disk may offer, and that none needs.
+pub(crate) const EVIDENCE: &str = "evidence = true";
+const FENCING: &str = "\n[fencing]\n";
+/// The beginning of the names that LIO gives its disks, unless a maker has changed that.
+const LIO_WWID: &str = "naa.6001405";
+
 /// The input for planning the tests.
 pub(crate) struct DiskTests<'a> {
     pub machines: &'a [Survey],
@@ -79,11 +85,15 @@ pub(crate) fn add_known_settings(own: &Survey, disk: &str, source: &mut Source) 
     add_settings(&earlier_result(own, lun_of(disk).0).unwrap_or_default(), source);
 }
 
-/// Appends the table `[fencing]` with these lines, if there are any.
+/// Adds these lines to the table `[fencing]` of a text that setup has written.
 pub(crate) fn add_settings(lines: &[String], source: &mut Source) {
-    if !lines.is_empty() {
-        source.0 += &format!("\n# As found by `quorate disk test`.\n[fencing]\n{}\n", lines.join("\n"));
+    if lines.is_empty() {
+        return;
     }
+    if !source.0.contains(FENCING) {
+        source.0 += &format!("\n# As found by `quorate disk test`.{FENCING}");
+    }
+    source.0 = source.0.replacen(FENCING, &format!("{FENCING}{}\n", lines.join("\n")), 1);
 }
 
 pub(crate) fn has_setting(source: &Source, setting: &str) -> bool {
@@ -111,14 +121,55 @@ fn is_blank(own: &Survey, unit: &str) -> bool {
     own.volume(unit).is_some_and(|volume| volume.is_blank())
 }
 
-/// The settings that the disk needs, if it has passed the test since this machine has booted. A blank disk is tested
-/// again, since that needs nobody's word.
-fn earlier_result(own: &Survey, unit: &str) -> Option<Vec<String>> {
+/// The settings that the disk needs or offers, if it has passed the test since this machine has booted. A blank disk is
+/// tested again, since that needs nobody's word.
+fn earlier_settings<'a>(own: &'a Survey, unit: &str) -> Option<impl Iterator<Item = &'a str> + use<'a>> {
     if is_blank(own, unit) {
         return None;
     }
-    let result = own.all(&format!("tested {unit}")).pop()?;
-    Some(result.split_terminator(';').map(String::from).collect())
+    Some(own.all(&format!("tested {unit}")).pop()?.split_terminator(';'))
+}
+
+/// Those that it needs.
+fn earlier_result(own: &Survey, unit: &str) -> Option<Vec<String>> {
+    Some(earlier_settings(own, unit)?.filter(|setting| *setting != EVIDENCE).map(String::from).collect())
+}
+
+/// Turns `fencing.evidence` on in a text that setup has written, if each data disk is known to give evidence.
+/// `offering`: the disks that have shown that in this run. True if the text has changed.
+pub(crate) fn add_evidence(machines: &[Survey], offering: &[String], source: &mut Source) -> bool {
+    let (Ok(cluster), own) = (source.cluster(), &machines[0]) else { return false };
+    if cluster.fencing.evidence || machines.iter().any(|machine| has_capitals(machine, &cluster)) {
+        return false;
+    }
+    let offers = |unit: String| {
+        offering.contains(&unit) || earlier_settings(own, &unit).is_some_and(|mut all| all.any(|it| it == EVIDENCE))
+    };
+    let all_offer = cluster.data.iter().map(|data| whole_disk(own, &data.device)).all(offers);
+    if all_offer {
+        add_settings(&[format!("{EVIDENCE} # a fence ends when the target shows that it may")], source);
+    }
+    all_offer
+}
+
+/// Does the machine reach a data disk on LIO under an iSCSI initiator name with capitals? Rule E6.
+fn has_capitals(machine: &Survey, cluster: &Cluster) -> bool {
+    let mut disks = cluster.data.iter().flat_map(|data| machine.matches(&data.device));
+    let is_lio = |disk: &str| machine.about("disk", disk).starts_with(LIO_WWID);
+    let is_concerned = disks.any(|disk| is_lio(disk) && !machine.about("iscsi", disk).is_empty());
+    is_concerned && machine.one("initiator").bytes().any(|byte| byte.is_ascii_uppercase())
+}
+
+/// Refuses `fencing.evidence` for machines whose agents would.
+pub(crate) fn check_evidence(machines: &[Survey], cluster: &Cluster, plan: &mut Plan) {
+    if cluster.fencing.evidence
+        && let Some(names) = names(machines, &|machine| has_capitals(machine, cluster))
+    {
+        plan.refuse(format!(
+            "The iSCSI initiator name of {names} has capitals, which would defeat fencing.evidence. Write it in small \
+             letters in /etc/iscsi/initiatorname.iscsi, and reboot. The target's ACL stays the same."
+        ));
+    }
 }
 
 /// The first contents of the disk in words; `None` if it has at most blank partitions.

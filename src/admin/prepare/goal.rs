@@ -28,6 +28,8 @@ pub struct Goal {
     /// For each network, each machine's address in it.
     pub(crate) addresses: Vec<Vec<Option<IpAddr>>>,
     pub(crate) is_new: bool,
+    /// The disks whose test in this run has shown that they give evidence.
+    pub(crate) disks_with_evidence: Vec<String>,
     /// Each machine with another version of quorate gets this one's package first.
     pub(crate) installs_package: bool,
     /// The nodes that are off, by the operator's word.

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::disk_test::check::check;
+use super::disk_test::trials::Evidence;
 use super::report::Report;
 use super::rolling::{Round, Task};
 use crate::admin::change::outcome::{self, Aftermath, Outcome};
@@ -16,6 +17,7 @@ use crate::admin::prepare::storage::Storage;
 use crate::admin::prepare::volumes::{self, NewFileSystem, Volumes};
 use crate::admin::prepare::{disk_tests, outages};
 use crate::admin::text::source::SOURCE;
+use crate::config::Cluster;
 
 const STEP_TIMEOUT_S: u64 = 1800;
 /// A year.
@@ -203,6 +205,12 @@ fn expect_format(expected: Option<&Step>, hosts: &Hosts, goal: &Goal) -> Result<
     }
 }
 
+/// Would fences on this new disk end on evidence, which the operator has only chosen for other storage?
+fn would_lose_timer(own: &Survey, running: &Cluster, disk: &str) -> bool {
+    let model = |name: &str| own.about("model", own.disk(name));
+    running.fencing.evidence && running.data.iter().all(|data| model(&data.device) != model(disk))
+}
+
 /// Tests the reservations, and puts the settings that the disk needs into a new configuration.
 fn test_disk(disk: &str, is_blank: bool, hosts: &Hosts, goal: &mut Goal, report: &Report) -> Result<(), String> {
     let result = check(disk, &hosts.links[1], !is_blank).map_err(|(_, why)| why)?;
@@ -216,6 +224,15 @@ fn test_disk(disk: &str, is_blank: bool, hosts: &Hosts, goal: &mut Goal, report:
             hosts.links[1].name()
         ));
     }
+    if result.found.is_changed_lio
+        && goal.base.as_ref().is_some_and(|(_, base)| would_lose_timer(&hosts.surveys[0], base, disk))
+    {
+        return Err(
+            "This disk's maker has changed LIO, and nobody has measured whether fencing.evidence is safe there. \
+                    Run `quorate cluster evidence off` before you add it, and read guide/storage.md."
+                .into(),
+        );
+    }
     let mut lines = Vec::new();
     for (setting, reason) in result.settings() {
         if disk_tests::has_setting(&goal.source, setting) {
@@ -228,8 +245,18 @@ fn test_disk(disk: &str, is_blank: bool, hosts: &Hosts, goal: &mut Goal, report:
         lines.push(format!("{setting} # {reason}"));
         report.problem(&Problem { fatal: false, text: format!("{text} It is now in the configuration.") });
     }
-    if !lines.is_empty() {
-        disk_tests::add_settings(&lines, &mut goal.source);
+    disk_tests::add_settings(&lines, &mut goal.source);
+    goal.disks_with_evidence.extend(result.offers_evidence().then(|| disk.into()));
+    // An operator's file is left alone: a playbook that copies it again would turn the setting off.
+    let has_evidence =
+        goal.is_new && disk_tests::add_evidence(&hosts.surveys, &goal.disks_with_evidence, &mut goal.source);
+    let is_on = goal.cluster.as_ref().is_some_and(|cluster| cluster.fencing.evidence);
+    if has_evidence {
+        report.say("progress", "Fences on this storage end on evidence: fencing.evidence is now in the configuration.");
+    } else if goal.base.is_none() && result.found.evidence != Evidence::None && !(is_on && result.offers_evidence()) {
+        report.say("progress", &result.queued_writes());
+    }
+    if has_evidence || !lines.is_empty() {
         goal.cluster = Some(goal.source.cluster()?);
     }
     Ok(())

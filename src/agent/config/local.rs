@@ -5,10 +5,16 @@ use crate::base::limits::DATA_DISKS_MAX;
 use crate::base::{CRC32C, NodeId, NodeSet, Version};
 use crate::config::{Cluster, Format, NextSecrets};
 
+/// Why a node with such a name refuses the setting.
+pub const CAPITALS: &str = "fencing.evidence: this node's iSCSI initiator name has capitals; write it in small letters \
+    in /etc/iscsi/initiatorname.iscsi, and reboot. The target's ACL stays the same";
+
 /// The agent keeps these up to date.
 pub struct Local {
     /// The secrets that this node was given for the next change.
     pub next_secrets: Option<NextSecrets>,
+    /// See `Sessions::has_capitals`.
+    pub has_capitals: bool,
     /// The nodes whose agents were last heard to read format 3.
     new_nodes: NodeSet,
     /// For each data disk, a checksum of the WWID on which this agent has registered; 0 if that is not known.
@@ -21,7 +27,8 @@ fn checksum(wwid: &str) -> u32 {
 
 impl Local {
     /// Nothing is known yet.
-    pub const UNKNOWN: Local = Local { next_secrets: None, new_nodes: NodeSet::EMPTY, wwids: [0; _] };
+    pub const UNKNOWN: Local =
+        Local { next_secrets: None, has_capitals: false, new_nodes: NodeSet::EMPTY, wwids: [0; _] };
 
     /// Takes the version of each node's agent.
     pub fn note_versions(&mut self, versions: &[(NodeId, Version)]) {
@@ -48,6 +55,11 @@ impl Local {
             "cluster.format: {name} may run quorate 0.2, which cannot read format 3; upgrade {name}, or if it is off, \
              add `--is-off {name}`"
         )))
+    }
+
+    /// Refuses `fencing.evidence` if no login could end this node's sessions. Rule E6.
+    pub fn may_give_evidence(&self, next: &Cluster) -> Result<(), Refusal> {
+        if next.fencing.evidence && self.has_capitals { Err(because(CAPITALS)) } else { Ok(()) }
     }
 
     /// Refuses a change that would bind a data disk to another one than this node uses.

@@ -4,7 +4,7 @@ pub(super) mod config_area;
 pub(super) mod config_file;
 pub(super) mod fates;
 pub(crate) mod installed;
-mod local;
+pub(super) mod local;
 pub(super) mod programs;
 pub(super) mod reconfigure;
 pub(super) mod refusal;

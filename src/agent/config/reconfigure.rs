@@ -213,6 +213,7 @@ impl Configs {
         let possible = if is_agreed { change::may_catch_up } else { change::allowed_with };
         possible(running, cluster, node.id(), self.local.next_secrets.as_ref()).map_err(because)?;
         change::secret_keys(running, cluster).map_err(because)?;
+        self.local.may_give_evidence(cluster)?;
         // A take-back must not fail because the old services were allowed only by the image that had them.
         let restores = cluster.version - 1 == running.version && cluster.services == *self.previous_services;
         programs::in_place(running, cluster, restores)?;

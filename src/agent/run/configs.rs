@@ -1,6 +1,7 @@
 //! Switches the agent to the active configuration, and exchanges configurations with peers.
 
 use super::Agent;
+use crate::agent::config::local::CAPITALS;
 use crate::agent::config::reconfigure::{Configs, Proposal};
 use crate::agent::config::refusal::{Refusal, because};
 use crate::agent::host::watchdog;
@@ -11,6 +12,7 @@ use crate::cluster::leaving::Leaving;
 use crate::cluster::services::Setback;
 use crate::cluster::{Node, Settings};
 use crate::config::{Cluster, NextSecrets, blob, change};
+use crate::drv::disk::iscsi;
 use crate::drv::os::clock;
 use crate::ui::AgentEvent;
 use crate::ui::input::request::ApplyCommand;
@@ -26,6 +28,7 @@ impl Agent {
         let Agent { node, machine, configs, cluster, probes, emulate, .. } = self;
         let Some(now) = configs.in_use(node, cluster) else { return };
         machine.peers.follow(now);
+        iscsi::sessions().turn(now.fencing.evidence);
         machine.nodes = node.settings().nodes;
         machine.turn_ms_max = u64::from(now.timing.heartbeat_ms);
         if let Some(lockspaces) = &machine.lockspaces {
@@ -209,6 +212,10 @@ impl Agent {
     /// Stages a configuration in the core, and accepts its key from peers.
     pub(super) fn stage(&mut self, settings: &Settings) {
         self.config_held_until_ms = None;
+        // A path may have registered since the configuration was examined. From now on none with capitals can.
+        if settings.fencing.evidence && !iscsi::sessions().turn(true) {
+            return log::error!("configuration {} refused: {CAPITALS}", settings.stamp());
+        }
         self.expect_keys();
         self.step(Event::Config(settings));
     }

@@ -46,6 +46,7 @@ use super::storage::data_disks::DataDisks;
 use super::storage::devices;
 use super::storage::disks::start_qdisk;
 use super::storage::key_watch::KeyWatch;
+use super::storage::logins::Logins;
 use super::workload::Workload;
 use crate::api::absence;
 use crate::base::trace::Ring;
@@ -58,6 +59,7 @@ use crate::cluster::{Node, Settings};
 use crate::config::check::EXAMPLE_KEY;
 use crate::config::{Cluster, NextSecrets};
 use crate::drv::disk::claim::Claim;
+use crate::drv::disk::iscsi;
 use crate::drv::dlm::OpenError;
 use crate::drv::dlm::plock::Device;
 use crate::drv::net::udp::DATAGRAMS_PER_TURN;
@@ -226,6 +228,7 @@ impl Agent {
         let config_area = devices::area_opener(&cluster, &qdisk_context, node, emulate.as_deref())
             .map(ConfigArea::start)
             .transpose()?;
+        iscsi::sessions().turn(cluster.fencing.evidence);
         let machine = Machine {
             nodes: cluster.nodes.iter().map(|node| node.id).collect(),
             incarnation: Incarnation::NONE,
@@ -236,6 +239,7 @@ impl Agent {
             slot: Some(empty_slot(&cluster, node)),
             lockspaces,
             disks: DataDisks::new(claims),
+            logins: Logins::start(emulated)?,
             refused: heapless::Deque::new(),
             workload,
             mark_boot: !emulated,
@@ -419,7 +423,7 @@ impl Agent {
         if let Some(lockspaces) = &self.machine.lockspaces {
             ready |= lockspaces.poll_done(cx).is_ready();
         }
-        ready |= self.machine.disks.poll(cx);
+        ready |= self.machine.disks.poll(cx) | self.machine.logins.poll(cx);
         ready |= self.probes.poll(cx) | self.uplink.poll(cx);
         ready |= self.operator.poll(cx);
         ready
@@ -566,6 +570,9 @@ impl Agent {
                 }
                 self.step(Event::PrDone { disk: disk as u8, op: done.op, outcome: done.outcome });
             }
+        }
+        if let Some((op, progress)) = self.machine.logins.collect() {
+            self.step(Event::SessionsEnded { op, progress });
         }
         if let Some(disks) = self.machine.disks.withdraw(clock::boottime_ms(), &self.node, self.emulated) {
             self.step(Event::Withdrawn(disks));

@@ -12,10 +12,11 @@ use crate::agent::operator::source::Source;
 use crate::base::{Account, Incarnation, NodeFailure, NodeSet, PrKey, Text};
 use crate::cluster::event::Event;
 use crate::cluster::leaving::Leaving;
-use crate::cluster::requests::{DEPARTURES_MAX, Departure};
+use crate::cluster::requests::{DEPARTURES_MAX, Departure, NoEvidence, WaitEnd};
 use crate::disk::NodeFlags;
+use crate::drv::disk::iscsi;
 use crate::drv::os::{clock, process};
-use crate::ui::messages::WithNames;
+use crate::ui::messages::{Plain, WithNames};
 use crate::ui::{AgentEvent, Snapshot};
 
 /// Interval between looks at the health.
@@ -31,6 +32,7 @@ impl Agent {
             self.look_ms = now_ms + LOOK_MS;
             self.installed.read_again();
             self.configs.local.note_wwids(|index| self.machine.disks.wwid(index));
+            self.configs.local.has_capitals = iscsi::sessions().has_capitals();
             self.look(now_ms);
         }
         let (operator, source, configs, host) = self.parts(now_ms);
@@ -186,8 +188,20 @@ impl News {
                 cause: Text::written(WithNames(snapshot, gone.reason)),
             }),
         };
+        let amended = agent.departures.iter().filter_map(|gone| with_wait_end(agent.failures, gone));
+        let accounts = evicted.map(account).chain(amended).take(DEPARTURES_MAX).collect();
         let peers = status.nodes.iter().filter(|node| node.alive && node.id != status.node);
         let has_lockspaces = status.nodes.iter().any(|node| node.flags.contains(NodeFlags::HAS_LOCKSPACES));
-        News { has_lockspaces, peers: peers.map(|node| node.id).collect(), accounts: evicted.map(account).collect() }
+        News { has_lockspaces, peers: peers.map(|node| node.id).collect(), accounts }
     }
+}
+
+/// The record of an eviction with the end of its wait added, if this node was the coordinator and the record lacks
+/// that. At the same time, the longer text wins every merge.
+fn with_wait_end(failures: &[NodeFailure], gone: &Departure) -> Option<NodeFailure> {
+    let end = gone.wait_end.filter(|end| !matches!(end, WaitEnd::Timer(NoEvidence::Off) | WaitEnd::TrustedAbort))?;
+    let known = failures.iter().find(|known| (known.node, known.incarnation) == (gone.node, gone.incarnation))?;
+    let Account { time_s, cause } = known.eviction.filter(|account| !account.cause.contains(b';'))?;
+    let cause = Text::written(format_args!("{cause}; {}", Plain(end)));
+    Some(NodeFailure { eviction: Some(Account { time_s, cause }), ..*known })
 }

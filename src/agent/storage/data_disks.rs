@@ -168,6 +168,7 @@ impl DataDisks {
     pub fn collect(&mut self, index: usize) -> Option<PrDone> {
         let mut done = self.thread(index)?.collect()?;
         (self.infos[index].paths, self.infos[index].outage) = (done.paths, done.outage);
+        self.infos[index].is_on_iscsi |= done.is_on_iscsi;
         self.wwids[index] = done.registered_on.take().or(self.wwids[index].take());
         Some(done)
     }
@@ -239,9 +240,9 @@ fn start(
     node: NodeId,
     emulate: Option<&str>,
 ) -> io::Result<(PrThread, Reader)> {
-    let multipath = emulate.is_none().then(|| Multipath::new(name, cluster.timing.io_timeout_ms));
+    let multipath = emulate.is_none().then(|| Multipath::new(name, index, cluster.timing.io_timeout_ms));
     let binding = Binding::new(name, recorded, emulate.map(|dir| devices::emulated_path(dir, name)));
-    let thread = start_target(index, devices::target_opener(name, node, emulate), multipath, binding)?;
+    let thread = start_target(index, devices::target_opener(name, index, node, emulate), multipath, binding)?;
     Ok((thread, Reader::start(name, emulate.is_some())?))
 }
 

@@ -16,9 +16,10 @@ use crate::disk::{DiskError, Expect, Image, Slot};
 use crate::drv::disk::block::{BlockError, Doing};
 use crate::drv::disk::config_area::{self, AreaError};
 use crate::drv::disk::emu::EmuDisk;
+use crate::drv::disk::iscsi::{self, Order};
 use crate::drv::disk::nvme::NvmeDisk;
 use crate::drv::disk::scan;
-use crate::drv::disk::sg::{AGENT_TIMEOUT_MS, SgDisk};
+use crate::drv::disk::sg::SgDisk;
 use crate::drv::disk::{failover, multipath, qdisk};
 use crate::drv::os::boot::{DeviceName, resolve_device};
 use crate::drv::os::clock;
@@ -78,11 +79,14 @@ impl Qdisk for QdiskOn {
 struct Sg {
     disk: SgDisk,
     path: PathBuf,
+    /// Its directory in sysfs, and the index of the data disk.
+    unit: PathBuf,
+    index: usize,
 }
 
 impl Target for Sg {
     /// Refuses to register one path of a dm-multipath map. This is reached only if `Multipath` cannot manage the map.
-    fn command(&mut self, command: &PrCommand) -> PrOutcome {
+    fn command(&mut self, command: &PrCommand, not_after_ms: u64) -> PrOutcome {
         let lists =
             matches!(command, PrCommand::ReportCapabilities | PrCommand::Register { .. } | PrCommand::Confirm { .. });
         let turn = lists.then(multipath::lock_listing);
@@ -108,18 +112,18 @@ impl Target for Sg {
             _ => {}
         }
         drop(turn);
-        self.disk.execute(command, AGENT_TIMEOUT_MS)
+        iscsi::execute(&self.disk, *command, Order { unit: &self.unit, disk: self.index, not_after_ms })
     }
 }
 
 impl Target for NvmeDisk {
-    fn command(&mut self, command: &PrCommand) -> PrOutcome {
+    fn command(&mut self, command: &PrCommand, _: u64) -> PrOutcome {
         self.ask((*command).into())
     }
 }
 
 impl Target for EmuDisk {
-    fn command(&mut self, command: &PrCommand) -> PrOutcome {
+    fn command(&mut self, command: &PrCommand, _: u64) -> PrOutcome {
         self.execute(*command)
     }
 }
@@ -266,7 +270,7 @@ pub fn area_opener(
 }
 
 /// Returns a function that opens a data disk.
-pub fn target_opener(name: &str, node: NodeId, emulate: Option<&str>) -> Opener<dyn Target> {
+pub fn target_opener(name: &str, index: usize, node: NodeId, emulate: Option<&str>) -> Opener<dyn Target> {
     let name = String::from(name);
     let emulated = emulate.map(|dir| emulated_path(dir, &name));
     let (mut reported, mut identity) = (None, scan::Identity::default());
@@ -276,13 +280,14 @@ pub fn target_opener(name: &str, node: NodeId, emulate: Option<&str>) -> Opener<
         } else {
             let turn = multipath::lock_listing();
             let found = path_of(&name).and_then(|path| identity.check(&path).map(|()| path));
+            let unit = found.as_ref().ok().and_then(|path| scan::units(path).pop()).unwrap_or_default();
             drop(turn);
             found.and_then(|path| {
                 if let Some(namespace) = NvmeDisk::open(&path)? {
                     return Ok(Box::new(namespace) as _);
                 }
                 let disk = SgDisk::open(&path)?;
-                Ok(Box::new(Sg { disk, path }) as _)
+                Ok(Box::new(Sg { disk, path, unit, index }) as _)
             })
         };
         log_once(&mut reported, "data disk", &name, &opened);

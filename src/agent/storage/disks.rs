@@ -12,6 +12,7 @@ use crate::agent::worker::Worker;
 use crate::base::NodeSet;
 use crate::cluster::event::Op;
 use crate::disk::{DiskError, Image, Slot};
+use crate::drv::disk::login;
 use crate::drv::os::clock;
 use crate::scsi::paths::PathCount;
 use crate::scsi::{PrCommand, PrError, PrOutcome};
@@ -29,8 +30,8 @@ pub trait Qdisk: Send {
 
 /// Operations on a data disk. Each call blocks until the target has answered or the timeout has expired.
 pub trait Target: Send {
-    /// Sends one command.
-    fn command(&mut self, command: &PrCommand) -> PrOutcome;
+    /// Sends one command. If others have to precede it, its deadline holds after those too.
+    fn command(&mut self, command: &PrCommand, not_after_ms: u64) -> PrOutcome;
 }
 
 /// Opens a device of the configuration. Called repeatedly until it succeeds.
@@ -95,13 +96,15 @@ pub struct PrDone {
     pub outage: Option<Outage>,
     /// After a REGISTER that has succeeded, the `wwid:` name of the disk. It is empty if the disk has none.
     pub registered_on: Option<Wwid>,
+    /// After such a REGISTER, whether this machine reaches the disk by an iSCSI session of its own.
+    pub is_on_iscsi: bool,
 }
 
 impl PrDone {
     /// The result of a disk that has no paths to report.
     fn of(op: Op, outcome: PrOutcome) -> PrDone {
         let paths = PathCount::default();
-        PrDone { op, outcome, paths, has_given_up_writes: false, outage: None, registered_on: None }
+        PrDone { op, outcome, paths, has_given_up_writes: false, outage: None, registered_on: None, is_on_iscsi: false }
     }
 }
 
@@ -149,7 +152,8 @@ pub fn start_target(
         let is_away = matches!(outcome, Err(PrError::Transport | PrError::NotReady { .. }));
         let outage = if is_away { outage::of(multipath.name()) } else { None };
         let has_given_up_writes = multipath.has_given_up_writes();
-        PrDone { op, outcome, paths: multipath.count(), has_given_up_writes, outage, registered_on }
+        let is_on_iscsi = has_registered && !login::paths_named(multipath.name()).is_empty();
+        PrDone { op, outcome, paths: multipath.count(), has_given_up_writes, outage, registered_on, is_on_iscsi }
     })
 }
 
@@ -190,7 +194,7 @@ fn run_target(
         Err(_) => Err(NOT_THERE),
         // The clock is read after the device was opened, which takes time too.
         Ok(_) if now_ms() > job.not_after_ms => Err(PrError::Stale),
-        Ok(device) => device.command(&job.command),
+        Ok(device) => device.command(&job.command, job.not_after_ms),
     };
     if matches!(outcome, Err(PrError::Transport | PrError::NoUnit)) {
         *device = None;
@@ -214,7 +218,7 @@ mod tests {
 
     struct Counting(std::sync::Arc<std::sync::atomic::AtomicU32>);
     impl Target for Counting {
-        fn command(&mut self, _: &PrCommand) -> PrOutcome {
+        fn command(&mut self, _: &PrCommand, _: u64) -> PrOutcome {
             self.0.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
             Ok(PrReply::Good)
         }

@@ -66,6 +66,7 @@ mod tests {
                     paths: Default::default(),
                     outage: None,
                     registered_on: None,
+                    is_on_iscsi: false,
                     has_given_up_writes: false,
                 },
             );

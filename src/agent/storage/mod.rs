@@ -5,6 +5,7 @@ pub(crate) mod data_disks;
 pub(crate) mod devices;
 pub(crate) mod disks;
 pub(super) mod key_watch;
+pub(super) mod logins;
 pub(super) mod multipath;
 mod outage;
 mod reader;

@@ -10,9 +10,9 @@ use crate::agent::worker::Worker;
 use crate::base::PrKey;
 use crate::base::limits::PATHS_MAX;
 use crate::drv::disk::failover::Failovers;
+use crate::drv::disk::iscsi::OwnSession;
 use crate::drv::disk::multipath::{self, PathDevice, PathName};
 use crate::drv::disk::scan;
-use crate::drv::disk::sg::AGENT_TIMEOUT_MS;
 use crate::drv::os::{boot, clock};
 use crate::scsi::paths::{Job, KeyState, NO_PATH, Output, POLL_MS, Path, PathCount, Paths, Place};
 use crate::scsi::{PrCommand, PrOutcome};
@@ -20,6 +20,7 @@ use crate::scsi::{PrCommand, PrOutcome};
 /// Watches a data disk, and takes over its commands once it has a map.
 pub struct Multipath {
     name: String,
+    index: usize,
     timeout_ms: u32,
     /// `multipath::event_count` at the last look at the devices.
     events: Option<String>,
@@ -41,7 +42,7 @@ struct Map {
     paths: Paths,
     threads: [Option<PathThread>; PATHS_MAX],
     /// The first session of each login to LIO (`PathName::lio_login`).
-    logins: Vec<(String, String)>,
+    logins: Vec<(String, OwnSession)>,
     /// The map's own device, from the time that it had a path.
     device: Option<PathName>,
 }
@@ -67,10 +68,11 @@ impl Wake for Unpark {
 }
 
 impl Multipath {
-    /// For the disk with this name in the configuration.
-    pub fn new(name: &str, timeout_ms: u32) -> Multipath {
+    /// For the disk with this name and index in the configuration.
+    pub fn new(name: &str, index: usize, timeout_ms: u32) -> Multipath {
         Multipath {
             name: name.into(),
+            index,
             timeout_ms,
             events: None,
             registered: None,
@@ -165,7 +167,7 @@ impl Multipath {
         map.threads.iter_mut().flatten().for_each(|thread| thread.gone = !thread.name.exists());
         for path in multipath::paths_of(&map.wwid) {
             if map.threads.iter().flatten().all(|thread| thread.name != path) {
-                let mut device: PathDevice = PathDevice::new(path.clone(), &map.wwid, AGENT_TIMEOUT_MS);
+                let mut device: PathDevice = PathDevice::new(path.clone(), &map.wwid, self.index);
                 map.add(&self.name, path.lio_login(), path, move |job| device.run(job));
             }
         }
@@ -202,7 +204,7 @@ impl Map {
     fn add(
         &mut self,
         disk: &str,
-        lio_login: Option<(String, String)>,
+        lio_login: Option<(String, OwnSession)>,
         name: PathName,
         mut run: impl FnMut(Job) -> PrOutcome + Send + 'static,
     ) {
@@ -291,7 +293,7 @@ impl Map {
 }
 
 /// LIO grants access to all sessions of a login or to none, so a late REGISTER in one would undo a fence of the other.
-fn is_second_session(logins: &mut Vec<(String, String)>, login: (String, String)) -> bool {
+fn is_second_session(logins: &mut Vec<(String, OwnSession)>, login: (String, OwnSession)) -> bool {
     if let Some((_, first)) = logins.iter().find(|(names, _)| *names == login.0) {
         return *first != login.1;
     }
@@ -323,8 +325,8 @@ mod tests {
     #[test]
     fn only_the_first_session_of_a_login_to_lio_is_used() {
         let mut logins = Vec::new();
-        for (names, session, barred) in [("a", "1", false), ("b", "2", false), ("a", "3", true), ("a", "1", false)] {
-            assert_eq!(is_second_session(&mut logins, (names.into(), session.into())), barred);
+        for (names, session, barred) in [("a", 1, false), ("b", 2, false), ("a", 3, true), ("a", 1, false)] {
+            assert_eq!(is_second_session(&mut logins, (names.into(), OwnSession(session))), barred);
         }
     }
 
@@ -362,7 +364,7 @@ mod tests {
         let paths = Paths::new(600_000, None);
         let mut map = Map::new("naa.61".into(), paths);
         let (emit, jobs) = std::sync::mpsc::channel();
-        for session in ["first", "second"] {
+        for session in [1, 2] {
             // A fake path that takes every job.
             let (emit, mut registered) = (emit.clone(), false);
             let run = move |job| {
@@ -371,12 +373,12 @@ mod tests {
                 let refuses = !registered && matches!(job, Job::Send { command: PrCommand::Confirm { .. }, .. });
                 if refuses { Err(PrError::ReservationConflict) } else { Ok(PrReply::Good) }
             };
-            map.add("disk", Some(("login".into(), session.into())), PathName::of(dir.clone()).unwrap(), run);
+            map.add("disk", Some(("login".into(), OwnSession(session))), PathName::of(dir.clone()).unwrap(), run);
         }
         for command in [PrCommand::Register { key: PrKey(1), aptpl: true }, PrCommand::TestUnitReady] {
             assert_eq!(map.command("disk", command, u64::MAX), Ok(PrReply::Good));
         }
-        let of_second = jobs.try_iter().filter(|(session, _)| *session == "second").map(|(_, job)| job);
+        let of_second = jobs.try_iter().filter(|(session, _)| *session == 2).map(|(_, job)| job);
         assert_eq!(of_second.collect::<Vec<_>>(), [Job::Hold]);
         std::fs::remove_dir_all(&dir).unwrap();
     }

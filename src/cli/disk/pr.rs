@@ -21,7 +21,7 @@ use crate::drv::disk::scan;
 use crate::drv::disk::sg::SgDisk;
 use crate::drv::os::boot::{DeviceName, resolve_device};
 use crate::scsi::cdb::ANSWER_BYTES_MAX;
-use crate::scsi::reply::each_registrant;
+use crate::scsi::reply::{Registration, each_registrant};
 use crate::scsi::target::Request;
 use crate::scsi::{Held, PrCommand, PrError, PrReply, Registrant, TYPE_WERO, is_type};
 use crate::ui::input::query::SocketQuery;
@@ -496,7 +496,7 @@ fn initiators(disk: &SgDisk, out: &mut String) -> Result<(), PrError> {
         }
     }
     outcome?;
-    each_registrant(&room[..], |key, initiator| {
+    each_registrant(&room[..], |Registration { key, initiator, .. }| {
         // Writing to a String cannot fail.
         let _ = match Owner::of(key) {
             Some(owner) => writeln!(out, "    {key}   {initiator}   {owner}"),
@@ -504,6 +504,7 @@ fn initiators(disk: &SgDisk, out: &mut String) -> Result<(), PrError> {
         };
         Ok(())
     })
+    .map(drop)
 }
 
 /// Writes a reply like sg_persist, with the owners beside the keys.

@@ -1,6 +1,6 @@
 //! The commands of `quorate cluster` that have a plan.
 
-use crate::admin::operations::{cluster, restart, secret};
+use crate::admin::operations::{cluster, evidence, restart, secret};
 use crate::admin::run::rolling::TIMEOUT_S;
 use crate::api::Exit;
 
@@ -32,6 +32,25 @@ planned! {
     /// Replace the cluster secret and the signing key of the quorum disk, also after a leak. No node restarts.
     #[argh(subcommand, name = "new-secret")]
     NewSecret {}
+}
+
+planned! {
+    /// Let fences end as soon as the storage shows that the fenced node's writes are over, or always after the timer.
+    /// No node restarts.
+    #[argh(subcommand, name = "evidence", example = "quorate cluster evidence on")]
+    SetEvidence {
+        /// on or off
+        #[argh(positional, arg_name = "on|off", from_str_fn(is_on))]
+        is_on: bool,
+    }
+}
+
+fn is_on(word: &str) -> Result<bool, String> {
+    match word {
+        "on" => Ok(true),
+        "off" => Ok(false),
+        _ => Err("write on or off".into()),
+    }
 }
 
 /// Defines a command that takes one node after the other.
@@ -118,6 +137,13 @@ impl NewSecret {
     /// Runs the command on the standard streams.
     pub fn run(&self) -> Exit {
         self.options().run("quorate cluster new-secret", secret::replace)
+    }
+}
+
+impl SetEvidence {
+    /// Runs the command on the standard streams.
+    pub fn run(&self) -> Exit {
+        self.options().run("quorate cluster evidence", |options| evidence::turn(options, self.is_on))
     }
 }
 

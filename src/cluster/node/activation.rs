@@ -7,6 +7,7 @@ use super::Node;
 use crate::base::{Incarnation, NodeId, NodeSet, Nonce, Phase, View, ViewId};
 use crate::cluster::event::SelfFence;
 use crate::cluster::policy::election;
+use crate::cluster::requests::WaitEnd;
 use crate::cluster::rules::proof::{Commands, Proof};
 use crate::cluster::rules::{exclusion, gate, paxos, proof, quorum, register};
 use crate::cluster::state::proposer::{Activation, Check, CheckFor};
@@ -60,9 +61,11 @@ impl Node {
         *commands = next;
         state.proposer.record_fenced(fenced, cx.now_ms);
         state.disks.begin_drain(cx, fenced, step);
+        state.disks.time_logins(cx, step);
         if keys != Proof::Done {
             return keys;
         }
+        state.disks.end_sessions(cx, step);
         if proof::late_writers(&self.cx, &self.state, view).is_some() {
             return Proof::Wait;
         }
@@ -76,10 +79,20 @@ impl Node {
     fn activation(&mut self, view: &View, step: &mut Step<'_>) {
         let acknowledged = register::unacknowledged(&self.cx, &self.state, view).is_empty();
         if acknowledged && self.leadership_check(view, CheckFor::Activation, step) {
+            self.record_wait_end(step);
             self.learn(view, Phase::Active, step);
             step.heartbeat_now = true;
             step.send(self.state.peers.alive(), Message::Commit { view: *view, phase: Phase::Active });
             self.open_own_gate(step);
+        }
+    }
+
+    fn record_wait_end(&mut self, step: &mut Step<'_>) {
+        let Some(end) = self.state.disks.wait_end(&self.cx) else { return };
+        self.state.departures.record_wait_end(end);
+        if end == WaitEnd::OpenLogin {
+            self.alarms.has_open_login = true;
+            step.trace(Trace::LoginLeftOpen);
         }
     }
 

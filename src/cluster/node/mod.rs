@@ -139,6 +139,7 @@ impl Node {
             Event::QdiskRead { op, result } => self.on_qdisk_read(op, result, step),
             Event::PrDone { disk, op, outcome } => self.on_disk_answer(disk.into(), op, outcome, step),
             Event::Flushed { disk, op, good } => self.state.disks.flushed(&self.cx, disk.into(), op, good, step),
+            Event::SessionsEnded { op, progress } => self.state.disks.sessions_ended(&self.cx, op, progress, step),
             Event::WritesGivenUp(disk) => self.services.note_given_up_writes(disk, self.cx.me(), self.cx.now_ms, step),
             Event::LockspaceOnline(name) => self.lockspaces.online(name, step),
             Event::LockspaceOffline { name, failed } => {

@@ -183,6 +183,7 @@ impl Node {
         }
         self.state.disks.follow(before.as_ref(), view);
         self.activate_config_of(view, step);
+        self.state.disks.note_setting(&self.cx, view);
         self.state.member.follow(view);
         self.assign_disk_roles(step);
         self.policy.election.followed();
@@ -220,7 +221,7 @@ impl Node {
     fn record_activation(&mut self, view: &View, step: &mut Step<'_>) {
         self.state.member.record_activation(view, step.counters.op);
         self.state.departures.record_activation(self.cx.now_ms);
-        self.state.disks.record_activation(&self.cx, step.counters.op);
+        self.state.disks.record_activation(&self.cx, view, step);
         step.trace(Trace::Activated(view.id, view.members));
     }
 

@@ -3,7 +3,7 @@
 use heapless::Vec;
 
 use crate::base::{NodeId, ViewId};
-use crate::cluster::requests::{DEPARTURES_MAX, Departure, DepartureReason};
+use crate::cluster::requests::{DEPARTURES_MAX, Departure, DepartureReason, WaitEnd};
 use crate::wire::EvictionRequest;
 
 /// Oldest first.
@@ -29,10 +29,16 @@ impl Departures {
             self.all.remove(0);
         }
         let EvictionRequest { node, incarnation } = gone;
+        let (since_ms, activated_ms, wait_end) = (now_ms, None, None);
         let departure =
-            Departure { node, incarnation, view, reason, since_ms: now_ms, activated_ms: None, tolerated: false };
+            Departure { node, incarnation, view, reason, since_ms, activated_ms, wait_end, tolerated: false };
         // Cannot fail: room was just made.
         let _ = self.all.push(departure);
+    }
+
+    /// This node is about to activate the committed view.
+    pub fn record_wait_end(&mut self, end: WaitEnd) {
+        self.all.iter_mut().filter(|gone| gone.activated_ms.is_none()).for_each(|gone| gone.wait_end = Some(end));
     }
 
     /// The committed view is active, so all members that were evicted until now are fenced.

@@ -406,12 +406,23 @@ pub struct DataStatus {
     pub abort: Option<bool>,
     /// The target is LIO, whose abort is not used.
     pub lio: bool,
-    /// The time that every fence waits for the writes in its queue.
+    /// The time that a fence waits for the writes in its queue, unless it has evidence.
     pub queued_writes_ms: u32,
+    /// The evidence that its target can give, if `fencing.evidence` is on.
+    pub barrier: Option<Barrier>,
     /// The target keeps registrations over a power loss; `None` until probed.
     pub persist: Option<bool>,
     /// Why the target is refused, if it is.
     pub refused: Option<TargetRefusal>,
     /// The last error, until the next good answer.
     pub error: Option<PrError>,
+}
+
+/// A command that a target answers only when the writes of a fenced node are over.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Barrier {
+    /// On LIO, a login in the place of that node's session.
+    Login,
+    /// On Linux's NVMe target, PREEMPT AND ABORT.
+    Abort,
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::limits::{DATA_DISKS_MAX, NAME_BYTES_MAX, PATH_BYTES_MAX, RESOURCES_MAX, SERVICES_MAX};
 use crate::base::{DiskSet, NodeId, ServiceSet};
 use crate::config::service::{CheckCommand, Kind, PREFERRED_MAX, Packed, Resources, Services};
-use crate::config::{self, Cluster, Format};
+use crate::config::{self, Cluster, Demand, Format};
 
 const RESOURCES_BYTES_MAX: usize = 8 * 1024;
 const SERVICES_BYTES_MAX: usize = 28 * 1024;
@@ -18,6 +18,14 @@ const SERVICES_BYTES_MAX: usize = 28 * 1024;
 struct DataDisk {
     device: String<PATH_BYTES_MAX>,
     id: Option<u16>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Fencing {
+    abort: Demand,
+    persist: Demand,
+    queued_writes_ms: u32,
+    trust_abort: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -44,6 +52,17 @@ struct Resource {
     trust_stop: bool,
     exclusive: Option<bool>,
     monitor_link: Option<bool>,
+}
+
+impl Fencing {
+    fn of(config::Fencing { abort, persist, queued_writes_ms, trust_abort, evidence: _ }: config::Fencing) -> Fencing {
+        Fencing { abort, persist, queued_writes_ms, trust_abort }
+    }
+
+    fn present(self) -> config::Fencing {
+        let Fencing { abort, persist, queued_writes_ms, trust_abort } = self;
+        config::Fencing { abort, persist, queued_writes_ms, trust_abort, evidence: false }
+    }
 }
 
 impl Service {
@@ -116,7 +135,7 @@ pub(super) fn encode(cluster: &Cluster, buffer: &mut [u8]) -> Option<usize> {
     for disk in &cluster.data {
         out.put(&DataDisk { device: disk.device.clone(), id: disk.id })?;
     }
-    out.put(&(cluster.timing, cluster.fencing, cluster.wait_for_all))?;
+    out.put(&(cluster.timing, Fencing::of(cluster.fencing), cluster.wait_for_all))?;
     out.put(&(&cluster.mounts, &cluster.workload, &cluster.hooks, &cluster.console))?;
     out.put(&services_bytes(&cluster.services)?)?;
     for service in cluster.services.iter() {
@@ -147,7 +166,7 @@ pub(super) fn decode(payload: &[u8]) -> Option<Cluster> {
         qdisk: rest.take()?,
         data: data_disks(&mut rest)?,
         timing: rest.take()?,
-        fencing: rest.take()?,
+        fencing: rest.take::<Fencing>()?.present(),
         wait_for_all: rest.take()?,
         given_up: None,
         mounts: rest.take()?,

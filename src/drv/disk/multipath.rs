@@ -15,13 +15,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use rustix::fs::{OFlags, RawDir};
 
 use super::census::Census;
+use super::iscsi::{self, Order, OwnSession};
 use super::scan;
-use super::sg::SgDisk;
+use super::sg::{AGENT_TIMEOUT_MS, SgDisk};
 use super::wwid::{attribute, entries};
 use crate::base::limits::PATHS_MAX;
 use crate::drv::os::clock;
 use crate::scsi::paths::{Job, NO_PATH};
-use crate::scsi::{PrCommand, PrError, PrOutcome, PrReply, identity};
+use crate::scsi::{PrCommand, PrError, PrOutcome, PrReply};
 
 /// Has a file named by the WWID of each guarded disk, and one named by the `diskseq` of each permitted path.
 const PERMITS: &str = "/run/quorate/paths";
@@ -165,15 +166,14 @@ impl PathName {
         None
     }
 
-    /// For an iSCSI path to LIO: the names by which LIO grants access, and the name of the session.
-    pub fn lio_login(&self) -> Option<(String, String)> {
-        let page = fs::read(self.dir.join("device/vpd_pg83")).ok()?;
-        (identity::reply(&page) == Ok(PrReply::Identity { lio: true })).then_some(())?;
-        let device = fs::canonicalize(&self.dir).ok()?;
-        let session = device.iter().filter_map(|part| part.to_str()).find(|part| part.starts_with("session"))?;
-        let dir = Path::new("/sys/class/iscsi_session").join(session);
-        let names = ["initiatorname", "targetname", "tpgt"].map(|file| attribute(&dir, file).unwrap_or_default());
-        Some((names.join(" "), session.into()))
+    /// For an iSCSI path to LIO: the names by which LIO grants access, and the session.
+    pub fn lio_login(&self) -> Option<(String, OwnSession)> {
+        if !iscsi::is_lio(&self.dir) {
+            return None;
+        }
+        let session = OwnSession::of(&self.dir)?;
+        let names = ["initiatorname", "targetname", "tpgt"].map(|name| session.text(name).unwrap_or_default());
+        Some((names.join(" "), session))
     }
 }
 
@@ -183,8 +183,8 @@ pub trait Unit: Sized {
     fn open(node: &Path) -> io::Result<Self>;
     /// See [`SgDisk::leads_to`].
     fn leads_to(&self, wwid: &str, timeout_ms: u32) -> Option<bool>;
-    /// See [`SgDisk::execute`].
-    fn execute(&self, command: &PrCommand, timeout_ms: u32) -> PrOutcome;
+    /// See [`iscsi::execute`].
+    fn execute(&self, command: PrCommand, order: Order<'_>) -> PrOutcome;
 }
 
 impl Unit for SgDisk {
@@ -196,8 +196,8 @@ impl Unit for SgDisk {
         SgDisk::leads_to(self, wwid, timeout_ms)
     }
 
-    fn execute(&self, command: &PrCommand, timeout_ms: u32) -> PrOutcome {
-        SgDisk::execute(self, command, timeout_ms)
+    fn execute(&self, command: PrCommand, order: Order<'_>) -> PrOutcome {
+        iscsi::execute(self, command, order)
     }
 }
 
@@ -208,7 +208,8 @@ pub struct PathDevice<U = SgDisk> {
     node: PathBuf,
     permits: PathBuf,
     wwid: String,
-    timeout_ms: u32,
+    /// The index of the data disk.
+    index: usize,
     disk: Option<U>,
     /// The path has to stay out of the map.
     held: bool,
@@ -222,13 +223,13 @@ pub struct PathDevice<U = SgDisk> {
 
 impl<U: Unit> PathDevice<U> {
     /// Opens nothing yet.
-    pub fn new(name: PathName, wwid: &str, timeout_ms: u32) -> PathDevice<U> {
+    pub fn new(name: PathName, wwid: &str, index: usize) -> PathDevice<U> {
         PathDevice {
             node: name.node(),
             permits: PERMITS.into(),
             name,
             wwid: wwid.into(),
-            timeout_ms,
+            index,
             disk: None,
             held: false,
             misdirected: false,
@@ -251,7 +252,7 @@ impl<U: Unit> PathDevice<U> {
     /// that LUN would prove nothing, so each command follows a question for the name.
     fn send(&mut self, command: PrCommand, not_after_ms: u64) -> PrOutcome {
         let (true, Some(disk)) = (self.open(), &self.disk) else { return Err(NO_PATH) };
-        let is_ours = disk.leads_to(&self.wwid, self.timeout_ms).ok_or(NO_PATH)?;
+        let is_ours = disk.leads_to(&self.wwid, AGENT_TIMEOUT_MS).ok_or(NO_PATH)?;
         if !std::mem::replace(&mut self.misdirected, !is_ours) && !is_ours {
             let node = self.node.display();
             log::error!("path {node} no longer leads to {}; check the target's LUN mapping", self.wwid);
@@ -259,7 +260,8 @@ impl<U: Unit> PathDevice<U> {
         if !is_ours {
             return Err(PrError::NoUnit);
         }
-        if clock::boottime_ms() > not_after_ms { Err(PrError::Stale) } else { disk.execute(&command, self.timeout_ms) }
+        let order = Order { unit: &self.name.dir, disk: self.index, not_after_ms };
+        if clock::boottime_ms() > not_after_ms { Err(PrError::Stale) } else { disk.execute(command, order) }
     }
 
     /// Opens the device unless it is open. False if a held path cannot be claimed.
@@ -369,7 +371,7 @@ mod tests {
         fn leads_to(&self, wwid: &str, _: u32) -> Option<bool> {
             fs::read_to_string(&self.0).ok().filter(|name| !name.is_empty()).map(|name| name == wwid)
         }
-        fn execute(&self, _: &PrCommand, _: u32) -> PrOutcome {
+        fn execute(&self, _: PrCommand, _: Order<'_>) -> PrOutcome {
             Ok(PrReply::Good)
         }
     }

@@ -74,11 +74,20 @@ impl SgDisk {
 
     /// Does this device lead to the logical unit with this WWID? `None` if it does not answer.
     pub fn leads_to(&self, wwid: &str, timeout_ms: u32) -> Option<bool> {
+        self.with_designators(timeout_ms, |page| Some(identity::names(page, wwid)))
+    }
+
+    /// The relative target port of this path; `None` if it does not answer, or names none.
+    pub fn target_port(&self, timeout_ms: u32) -> Option<u16> {
+        self.with_designators(timeout_ms, identity::target_port)
+    }
+
+    fn with_designators<T>(&self, timeout_ms: u32, read: impl FnOnce(&[u8]) -> Option<T>) -> Option<T> {
         let mut page = [0; identity::PAGE_BYTES];
         let done = sys::sg_io(self.file.as_fd(), &identity::INQUIRY, Transfer::In(&mut page), timeout_ms).ok()?;
         outcome(&PrCommand::TestUnitReady, done.status, done.host_status, done.driver_status, done.sense(), &[])
             .ok()?;
-        Some(identity::names(&page[..done.transferred], wwid))
+        read(&page[..done.transferred])
     }
 
     /// Does the disk say that it is write-protected? `None` if it does not answer.

@@ -98,6 +98,10 @@ impl Display for Plain<TargetRefusal> {
                 "refused: another node has this machine's NVMe host ID, so the disk cannot tell the two apart. Write a \
                  new UUID into /etc/nvme/hostid and /etc/nvme/hostnqn, rebuild the initramfs, and reboot",
             ),
+            TargetRefusal::Capitals => f.write_str(
+                "refused: this machine's iSCSI initiator name has capitals, which would defeat fencing.evidence. Write \
+                 it in small letters in /etc/iscsi/initiatorname.iscsi, and reboot. The target's ACL stays the same",
+            ),
             TargetRefusal::NoPersistence => f.write_str(
                 "refused: it forgets registrations when it loses power, so a fenced node could write again. Use a \
                  target that keeps them, or accept that with fencing.persist = \"preferred\"",
@@ -131,6 +135,7 @@ impl Display for Plain<PrError> {
             PrError::Multipath => f.write_str("it belongs to dm-multipath"),
             PrError::Overflow => f.write_str("more reservation keys than can be read"),
             PrError::SharedHostId => f.write_str("another node has this machine's NVMe host ID"),
+            PrError::Capitals => f.write_str("the initiator name has capitals"),
             PrError::Malformed => f.write_str("malformed answer"),
             PrError::Other { status, sense_key } => write!(f, "status {status:02x}h, sense key {sense_key:x}h"),
         }

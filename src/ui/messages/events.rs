@@ -40,6 +40,9 @@ impl Display for WithNames<'_, Trace> {
                 write!(f, "Removed the reservation key {key} from {} ({}).", disk(index), WithNames(snapshot, key))
             }
             Trace::Draining(wait) => write!(f, "Waiting for {}.", WithNames(snapshot, wait)),
+            Trace::LoginLeftOpen => f.write_str(
+                "ALARM: the target has left a login open for two minutes, and may still hold a fenced node's writes.",
+            ),
             Trace::Proven(view) => {
                 write!(f, "Verified keys and reservation of view {} on every data disk.", view.number())
             }

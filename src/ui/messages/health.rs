@@ -156,6 +156,11 @@ pub fn advise(snapshot: &Snapshot<'_>, reason: Reason, emit: Emit<'_>) -> fmt::R
              out whether the target has restarted, and check the file systems. Then run `quorate dismiss` on {}",
             some_nodes(snapshot, status.nodes_with(|node| !node.returned_keys.is_empty()))
         )),
+        Trouble::OpenLogin => emit(format_args!(
+            "a fence has ended although the target left a login open for two minutes. Either it held writes of the \
+             fenced node for that long, or it needs a reboot. Read the target's kernel log, and check the file systems \
+             if its disk was stuck. Then run `quorate dismiss`"
+        )),
         Trouble::KeyLeft => emit(format_args!(
             "{}. Before the disk is used again, clear it as docs/guide/disks.md describes. Then run `quorate dismiss`",
             fmt::from_fn(|f| clause(snapshot, reason, f))

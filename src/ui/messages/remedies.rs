@@ -260,6 +260,13 @@ pub const fn remedy(trouble: Trouble) -> Remedy {
             "A new data disk must be attached to all nodes. A data disk cannot be removed while a node still uses it.",
             "disks.md",
         ),
+        Trouble::OpenLogin => (
+            "Read the target's kernel log, and then run `quorate dismiss`",
+            "The target did not end a fenced node's session within two minutes. If its disk was stuck, writes may have \
+             landed after the failover: run `quorate fs check` for each GFS2 file system. If it accepts no logins, \
+             reboot it.",
+            "alerts.md",
+        ),
         Trouble::KeyLeft => (
             "Clear the disk before it is used again, and run `quorate dismiss`",
             "A disk was removed from the cluster while it did not answer, or while a node was missing. Its \

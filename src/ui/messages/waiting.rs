@@ -4,6 +4,7 @@ use core::fmt::{self, Display, Formatter};
 
 use super::disks::{RemoveKey, SilentDisk, SlotRefused};
 use super::{Age, Disk, LostSlots, Plain, WithNames, first_mismatch};
+use crate::cluster::requests::{NoEvidence, WaitEnd};
 use crate::cluster::status::{Stage, Waiting};
 use crate::cluster::trace::DrainWait;
 use crate::disk::NodeFlags;
@@ -201,13 +202,17 @@ impl Display for WithNames<'_, Waiting> {
 
 impl Display for WithNames<'_, DrainWait> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let WithNames(snapshot, DrainWait { awaits_flush, left_ms, disk, unanswered }) = *self;
-        let why = if unanswered { "the storage has not confirmed their abort" } else { "see fencing.queued_writes_ms" };
+        let WithNames(snapshot, DrainWait { awaits_flush, left_ms, disk, unanswered, end }) = *self;
         let (disk, left) = (WithNames(snapshot, Disk(disk)), Age(left_ms));
         write!(f, "earlier writes that may still be queued in {disk}. ")?;
         if awaits_flush {
             return f.write_str("The disk has yet to answer a read and a flush. If this persists, repair the storage");
         }
-        write!(f, "The wait ends in {left}: {why}")
+        match end {
+            WaitEnd::OpenLogin => write!(f, "The target has yet to end the fenced session; at most {left} are left"),
+            _ if unanswered => write!(f, "The wait ends in {left}: the storage has not confirmed their abort"),
+            WaitEnd::Timer(why) if why != NoEvidence::Off => write!(f, "The wait ends in {left}: {}", Plain(why)),
+            _ => write!(f, "The wait ends in {left}: see fencing.queued_writes_ms"),
+        }
     }
 }

@@ -5,7 +5,7 @@ use core::fmt::{self, Write};
 use super::view::Uuid;
 use crate::base::PrKey;
 use crate::cluster::Settings;
-use crate::cluster::status::{DataStatus, DiskRole};
+use crate::cluster::status::{Barrier, DataStatus, DiskRole};
 use crate::config::device::DiskName;
 use crate::ui::disk_changes::{notes, role_name};
 use crate::ui::messages::{Age, Count, Plain, WithNames, qdisk_trouble};
@@ -121,6 +121,8 @@ fn disk_json(snapshot: &Snapshot<'_>, disk: &DataStatus, row: &mut Json<'_>) -> 
     row.maybe_flag("abort", disk.abort)?;
     row.flag("lio", disk.lio)?;
     row.number("queued_writes_ms", disk.queued_writes_ms)?;
+    let name_of = |barrier| if barrier == Barrier::Login { "login" } else { "abort" };
+    row.maybe_text("evidence", snapshot.barrier(disk).map(name_of))?;
     row.maybe_flag("persist", disk.persist)?;
     row.maybe_text("refused", disk.refused.map(Plain))?;
     row.maybe_text("error", disk.error.map(Plain))

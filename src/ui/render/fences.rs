@@ -7,7 +7,7 @@ use crate::base::limits::NODES_MAX;
 use crate::base::{Account, NodeFailure, NodeSet, sort_short};
 use crate::cluster::requests::{DEPARTURES_MAX, Departure, DepartureReason};
 use crate::ui::messages::services::some_nodes;
-use crate::ui::messages::{Age, Now, TIME_COLUMNS, When, WithNames};
+use crate::ui::messages::{Age, Now, Plain, TIME_COLUMNS, When, WithNames, evidence};
 use crate::ui::snapshot::Snapshot;
 use crate::ui::text::date::Date;
 use crate::ui::text::json::Json;
@@ -137,7 +137,11 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
         let (when, took) = (When(snapshot, since_ms), Took(*departure, now_ms));
         let by = WithNames(snapshot, view.term.node.map_or(NodeSet::EMPTY, NodeSet::of));
         let (node, reason) = (WithNames(snapshot, node), WithNames(snapshot, *departure));
-        writeln!(out, "{when} {node}: {reason}; {took}, view {} by {by}", view.number())?;
+        write!(out, "{when} {node}: {reason}; {took}, view {} by {by}", view.number())?;
+        match departure.wait_end {
+            Some(end) => writeln!(out, "; {}", Plain(end))?,
+            None => writeln!(out)?,
+        }
     }
     out.indent(4);
     for failure in latest_failures(snapshot) {
@@ -181,7 +185,10 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                 row.maybe_number("time_ms", snapshot.agent.clock.unix_ms(departure.since_ms))?;
                 let took_ms =
                     departure.activated_ms.map(|activated_ms| activated_ms.saturating_sub(departure.since_ms));
-                row.maybe_number("took_ms", took_ms)
+                row.maybe_number("took_ms", took_ms)?;
+                let (ended_on, why_timer) = departure.wait_end.map(evidence::in_json).unzip();
+                row.maybe_text("ended_on", ended_on)?;
+                row.maybe_text("why_timer", why_timer.flatten())
             })
         })
     })

@@ -90,10 +90,18 @@ pub(super) fn fencing_line(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::
     if snapshot.status.active_disks().any(|disk| disk.abort.is_none()) {
         return Ok(());
     }
+    let mut waiting = snapshot.status.active_disks().filter(|disk| disk.queued_writes_ms > 0);
     match snapshot.status.active_disks().map(|disk| disk.queued_writes_ms).max() {
         None => Ok(()),
         Some(0) => writeln!(out, "Fencing: by reservations; the target is trusted to abort queued writes"),
-        Some(ms) => writeln!(out, "Fencing: by reservations, with a wait of {} for queued writes", Age(ms.into())),
+        Some(ms) if waiting.all(|disk| snapshot.barrier(disk).is_some()) => {
+            writeln!(out, "Fencing: by reservations; ends on evidence, or else after a wait of {}", Age(ms.into()))
+        }
+        Some(ms) => {
+            write!(out, "Fencing: by reservations, with a wait of {} for queued writes", Age(ms.into()))?;
+            let is_on = snapshot.agent.cluster.fencing.evidence;
+            writeln!(out, "{}", if is_on { ", since a data disk gives this node no evidence" } else { "" })
+        }
     }
 }
 

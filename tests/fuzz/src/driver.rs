@@ -145,6 +145,7 @@ impl Driver {
                 assert!(self.flushes.insert(usize::from(*disk), *op).is_none(), "two flushes in flight on one disk");
                 self.begins(*op);
             }
+            Action::EndSessions { .. } => unreachable!("these clusters have no evidence"),
             Action::Resource { op, service, operation, .. } => {
                 assert_eq!(self.gates, 1, "an operation on a resource while the gate is closed");
                 self.resource_ops.retain(|(of, replaced, _)| of != service || !replaced.only_reads());

@@ -16,6 +16,7 @@ mod driver;
 mod frame;
 mod image;
 mod input;
+mod login;
 mod record;
 mod reply;
 pub mod seeds;
@@ -36,7 +37,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 12] = [
+pub const TARGETS: [Target; 13] = [
     Target { name: "frame", run: frame::frame, bytes_max: 2048 },
     Target { name: "record", run: record::record, bytes_max: 2100 },
     Target { name: "image", run: image::image, bytes_max: 1024 },
@@ -47,6 +48,7 @@ pub const TARGETS: [Target; 12] = [
     Target { name: "words", run: words::words, bytes_max: 512 },
     Target { name: "reply", run: reply::reply, bytes_max: 2200 },
     Target { name: "sense", run: reply::sense, bytes_max: 600 },
+    Target { name: "login", run: login::login, bytes_max: 1024 },
     Target { name: "target", run: target::target, bytes_max: 1024 },
     Target { name: "core", run: core::core, bytes_max: 4096 },
 ];

@@ -111,7 +111,7 @@ pub fn sense(bytes: &[u8]) {
             let ascq = parsed.map_or(0, |sense| sense.ascq);
             refused(status, parsed, 5, 0x25, ascq);
         }
-        Err(PrError::Stale | PrError::Multipath | PrError::SharedHostId) => {
+        Err(PrError::Stale | PrError::Multipath | PrError::SharedHostId | PrError::Capitals) => {
             panic!("only the agent can report a command that was not sent")
         }
         Err(PrError::Overflow) => assert_matches!(command, PrCommand::ReadKeys | PrCommand::ReadFullStatus),

@@ -63,6 +63,7 @@ pub fn seeds(target: &str) -> Vec<Seed> {
             named("descriptor", &[4, 1, 1, 2, 0, 1, 0, 0, 8, 0x72, 5, 0x24, 0, 0, 0, 0, 0]),
             named("keys", &[1, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 8, 1, 2, 3, 4, 5, 6, 7, 8]),
         ],
+        "login" => crate::login::seeds().iter().map(|(name, bytes)| named(name, bytes)).collect(),
         "target" => {
             let text = "emulated persistent reservations, version 1\ngeneration 7\noptions abort aptpl\n\
                 capabilities ptpl_capable wero\nreservation 5 nexus 1\nnexus 1 key 0x763d20001\n\

@@ -8,7 +8,7 @@ use quorate::base::limits::DATA_DISKS_MAX;
 use quorate::base::lockspace::{LockspaceError, LockspaceName};
 use quorate::base::trace::Ring;
 use quorate::base::{ClusterId, ConfigStamp, Incarnation, NodeSet, PrKey};
-use quorate::cluster::requests::Impediment;
+use quorate::cluster::requests::{Impediment, NoEvidence, WaitEnd};
 use quorate::cluster::status::{DataStatus, NodeStatus, QdiskStatus, Stage, Status, TargetRefusal, Waiting};
 use quorate::cluster::trace::DrainWait;
 use quorate::config::hook;
@@ -354,6 +354,13 @@ fn every_reason_to_wait_is_shown() {
     let mut all = String::new();
     let mut status = active();
     status.gate_open = None;
+    let wait = DrainWait {
+        awaits_flush: false,
+        left_ms: 6_500,
+        disk: 0,
+        unanswered: false,
+        end: WaitEnd::Timer(NoEvidence::Off),
+    };
     for waiting in [
         Waiting::Nothing,
         Waiting::Startup,
@@ -374,9 +381,12 @@ fn every_reason_to_wait_is_shown() {
         },
         Waiting::ForeignKey { disk: 0, key: PrKey(0xdead_beef) },
         Waiting::Fencing(set(&[4, 5])),
-        Waiting::Drain(DrainWait { awaits_flush: true, left_ms: 7000, disk: 0, unanswered: false }),
-        Waiting::Drain(DrainWait { awaits_flush: false, left_ms: 6_500, disk: 0, unanswered: false }),
-        Waiting::Drain(DrainWait { awaits_flush: false, left_ms: 9_000, disk: 0, unanswered: true }),
+        Waiting::Drain(DrainWait { awaits_flush: true, left_ms: 7000, ..wait }),
+        Waiting::Drain(wait),
+        Waiting::Drain(DrainWait { left_ms: 9_000, unanswered: true, ..wait }),
+        Waiting::Drain(DrainWait { end: WaitEnd::Timer(NoEvidence::Rebooted), ..wait }),
+        Waiting::Drain(DrainWait { left_ms: 110_000, end: WaitEnd::OpenLogin, ..wait }),
+        Waiting::TargetRefused { disk: 0, why: TargetRefusal::Capitals },
         Waiting::EarlierKey { disk: 0 },
         Waiting::Acks(set(&[2])),
         Waiting::Proof,

@@ -106,6 +106,7 @@ pub fn active() -> Status {
         abort: Some(true),
         lio: false,
         queued_writes_ms: 0,
+        barrier: None,
         persist: Some(true),
         refused: None,
         error: None,
@@ -276,6 +277,7 @@ pub fn departures() -> [Departure; 4] {
         reason,
         since_ms,
         activated_ms,
+        wait_end: (id == 4).then_some(quorate::cluster::requests::WaitEnd::Evidence),
         tolerated: false,
     };
     [

@@ -10,6 +10,7 @@ use quorate::base::service::{self, Outcome};
 use quorate::cluster::event::{Reads, System};
 use quorate::cluster::{Event, Settings};
 use quorate::scsi::PrCommand;
+use quorate::scsi::sessions::Progress;
 use quorate::scsi::target::Personality;
 
 use crate::{Counters, Fault, Report};
@@ -41,6 +42,10 @@ kinds! {
     "command failed" = Event::PrDone { outcome: Err(_), .. },
     "flushed" = Event::Flushed { good: true, .. },
     "not flushed" = Event::Flushed { good: false, .. },
+    "next login" = Event::SessionsEnded { progress: Progress::More, .. },
+    "open login" = Event::SessionsEnded { progress: Progress::Open, .. },
+    "sessions ended" = Event::SessionsEnded { progress: Progress::Over { gap: None, .. }, .. },
+    "session missed" = Event::SessionsEnded { .. },
     "writes given up" = Event::WritesGivenUp(_),
     "stall below a file system" = Event::Reads(Reads { is_blocking: true, .. }),
     "late reads" = Event::Reads(Reads { are_late: true, .. }),

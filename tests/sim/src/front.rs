@@ -102,7 +102,7 @@ struct Arguments {
     services: bool,
     /// switch these off: services, lockspaces, applies, same-lun, votes, timing, paths, slow-writes, lost-answers,
     /// stale-keys, second-network, loss, damage, duplicates, replays, delays, slow-disks, spikes, pauses, last-split,
-    /// drift, manners, spare-disks
+    /// drift, manners, spare-disks, evidence
     #[argh(option, from_str_fn(parse_without))]
     without: Option<Vec<Nuisance>>,
     /// draw the events of the run from this seed, and the world from --seed

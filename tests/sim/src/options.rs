@@ -33,6 +33,46 @@ const GROWTH_STREAM: u64 = 0x5157_4f52_4d00_0062;
 /// Selects the seeds whose media stall.
 const MEDIA_STREAM: u64 = 0x5157_4f52_4d00_0064;
 
+/// Selects the seeds with `fencing.evidence`.
+const EVIDENCE_STREAM: u64 = 0x5157_4f52_4d00_0108;
+
+/// `fencing.evidence`, and all that only matters with it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Logins {
+    /// The setting in the first configuration.
+    pub evidence: bool,
+    /// Later configurations turn it on and off.
+    pub is_toggled: bool,
+    /// Writes per million that LIO holds for up to 100 s.
+    pub held_writes: u32,
+    /// Lists and logins per million that are disturbed.
+    pub faults: u32,
+    /// No login is answered until all nodes have recovered.
+    pub portal_is_deaf: bool,
+    /// Every second machine uses another portal group.
+    pub nodes_have_own_portals: bool,
+    /// The index of a machine that has capitals in its initiator name until the faults end.
+    pub capitals: Option<u8>,
+}
+
+impl Logins {
+    /// The setting is off.
+    pub const NONE: Logins = Logins {
+        evidence: false,
+        is_toggled: false,
+        held_writes: 0,
+        faults: 0,
+        portal_is_deaf: false,
+        nodes_have_own_portals: false,
+        capitals: None,
+    };
+
+    /// Whether the setting is on at any time.
+    pub fn may_be_on(self) -> bool {
+        self.evidence || self.is_toggled
+    }
+}
+
 /// The options of one run. `Options::draw` derives them from a seed; tests set their own.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Options {
@@ -80,6 +120,8 @@ pub struct Options {
     pub queued_writes_ms: u32,
     /// `fencing.trust_abort`.
     pub trust_abort: bool,
+    /// Fences that end on evidence.
+    pub logins: Logins,
     /// Writes per million that take seconds inside the target.
     pub slow_writes: u32,
     /// Commands per million that change a target, and whose answer is lost. Reads lose a fiftieth as many.
@@ -182,6 +224,7 @@ impl Options {
             unfenced_mounts: false,
             queued_writes_ms: QUEUED_WRITES_MS,
             trust_abort: true,
+            logins: Logins::NONE,
             slow_writes: 0,
             lost_answers: 0,
             paths: 1,
@@ -286,8 +329,29 @@ impl Options {
         if options.applies && options.nodes <= 7 && rng.coin() {
             options.add_spare_disks(rng.pick(&[1, 1, 2]));
         }
+        options.draw_logins();
         options.drop_impossible_faults();
         options
+    }
+
+    /// Most worlds whose target can give evidence have the setting, and a few others.
+    pub(crate) fn draw_logins(&mut self) {
+        let mut rng = Rng::new(self.seed ^ EVIDENCE_STREAM);
+        let is_able = matches!(self.personality, Personality::Lio | Personality::Nvmet);
+        if rng.below(8) >= if is_able { 5 } else { 1 } {
+            return;
+        }
+        let is_toggled = rng.coin();
+        self.logins = Logins { evidence: !is_toggled || !self.applies || rng.coin(), is_toggled, ..Logins::NONE };
+        if self.personality != Personality::Lio {
+            return;
+        }
+        self.new_session_at_boot &= rng.below(3) == 0;
+        self.logins.held_writes = rng.pick(&[0, 5_000, 50_000]);
+        self.logins.faults = rng.pick(&[0, 0, 50_000, 300_000]);
+        self.logins.portal_is_deaf = rng.below(16) == 0;
+        self.logins.nodes_have_own_portals = rng.below(8) == 0;
+        self.logins.capitals = (rng.below(12) == 0).then(|| rng.below(self.nodes.into()) as u8);
     }
 
     /// Lets data disks come and go, and agents restart.

@@ -5,7 +5,7 @@ use std::fmt;
 use quorate::config::build::LAB_TIMING;
 use quorate::scsi::target::Personality;
 
-use crate::options::{Accident, Fault, Options};
+use crate::options::{Accident, Fault, Logins, Options};
 use crate::queue::{MS, S};
 
 /// A feature of a world that most failures do not depend on.
@@ -29,7 +29,7 @@ impl fmt::Debug for Nuisance {
 }
 
 /// The features that `--without` removes.
-pub const NUISANCES: [Nuisance; 23] = [
+pub const NUISANCES: [Nuisance; 24] = [
     Nuisance { name: "services", remove: |options| options.services = 0 },
     Nuisance { name: "lockspaces", remove: |options| options.lockspaces = 0 },
     Nuisance { name: "applies", remove: |options| (options.applies, options.spare_disks) = (false, 0) },
@@ -40,6 +40,7 @@ pub const NUISANCES: [Nuisance; 23] = [
     Nuisance { name: "paths", remove: |options| options.paths = 1 },
     Nuisance { name: "slow-writes", remove: |options| options.slow_writes = 0 },
     Nuisance { name: "lost-answers", remove: |options| options.lost_answers = 0 },
+    Nuisance { name: "evidence", remove: |options| options.logins = Logins::NONE },
     Nuisance { name: "stale-keys", remove: |options| options.stale_keys = false },
     Nuisance { name: "second-network", remove: |options| options.networks = 1 },
     Nuisance { name: "loss", remove: |options| options.loss = 0 },
@@ -112,6 +113,8 @@ impl Overrides {
         if let Some(target) = self.target {
             options = options.on(target);
             options.heal_within += 3 * options.longest_drain();
+            options.logins = Logins::NONE;
+            options.draw_logins();
         }
         if let Some(paths) = self.paths {
             options.paths = paths;

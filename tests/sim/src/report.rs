@@ -116,6 +116,8 @@ pub struct Counters {
     pub reservation_alarms: u64,
     /// Keys that targets removed.
     pub keys_removed: u64,
+    /// How the waits for queued writes have ended while `fencing.evidence` was on.
+    pub wait_ends: BTreeMap<String, u64>,
     /// Gates opened.
     pub gates: u64,
     /// Views committed.
@@ -202,6 +204,7 @@ impl Counters {
         self.refusals.iter_mut().zip(other.refusals).for_each(|(sum, part)| *sum += part);
         self.mishaps.iter_mut().zip(other.mishaps).for_each(|(sum, part)| *sum += part);
         add_all(&mut self.faults, &other.faults);
+        add_all(&mut self.wait_ends, &other.wait_ends);
         add_all(&mut self.splits, &other.splits);
         add_all(&mut self.disk_roles, &other.disk_roles);
         add_all(&mut self.services, &other.services);
@@ -266,6 +269,7 @@ impl Counters {
             ("work", pairs(&[("events", self.events), ("core steps", self.steps), ("boots", self.boots)])),
             ("views", pairs(&[("committed", self.views_committed), ("active", self.views_activated)])),
             ("fences", pairs(&[("preempts", self.preempts), ("keys removed", self.keys_removed)])),
+            ("fences with evidence on", named(&self.wait_ends)),
             (
                 "gates",
                 pairs(&[

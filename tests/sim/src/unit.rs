@@ -81,6 +81,11 @@ impl Unit {
         self.model.key_of(nexus)
     }
 
+    /// PRGENERATION.
+    pub fn generation(&self) -> u32 {
+        self.model.generation()
+    }
+
     /// The key and type of the reservation.
     pub fn held(&self) -> Option<Held> {
         self.model.held()

@@ -4,6 +4,7 @@
 //! A mutant is switched on for the whole process, so this is a program of its own, with one test.
 
 use quorate::mutant;
+use quorate_sim::options::Logins;
 use quorate_sim::{Options, Overrides, run_caught};
 
 /// The worlds as they were drawn when their seeds were kept, and their mutants.
@@ -15,13 +16,16 @@ fn kept() -> [(Options, &'static str); 3] {
         // A target goes back twice while a coordinator waits to register again: first with its key, then without.
         (Options::draw(16100906), "registers-after-a-restored-key"),
         // A disk that cannot be fenced restarts the drains of the others.
-        (with_a_spare_disk.options(39112400).without_media(), "coordinator-keeps-an-office-it-cannot-hold"),
+        (
+            Options { new_session_at_boot: true, ..with_a_spare_disk.options(39112400).without_media() },
+            "coordinator-keeps-an-office-it-cannot-hold",
+        ),
     ]
 }
 
 fn play_all() {
     for (world, name) in kept() {
-        let world = Options { repairs: false, ..world };
+        let world = Options { repairs: false, logins: Logins::NONE, ..world };
         mutant::switch(None);
         let report = run_caught(world.clone());
         assert!(report.violation.is_none(), "{report}");

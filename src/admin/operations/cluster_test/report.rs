@@ -150,8 +150,10 @@ fn describe(disk: &DataDisk) -> String {
     let path = &resolve_device(&disk.device).ok().flatten().unwrap_or_else(|| disk.device.clone().into());
     let directory = scan::units(path).pop();
     let answer = |has: Option<bool>| has.map_or("unknown", |has| if has { "yes" } else { "no" });
+    let evidence = disk.evidence.as_ref().map_or_default(|by| format!("until evidence by {by}, or else "));
     wrapped(format_args!(
-        "Data disk: {} ({}). PREEMPT AND ABORT: {}. Keeps keys over a power loss: {}. Wait for queued writes: {}.",
+        "Data disk: {} ({}). PREEMPT AND ABORT: {}. Keeps keys over a power loss: {}. Wait for queued writes: \
+         {evidence}{}.",
         model_of(directory.as_deref()).join(" "),
         machine_of(path, directory.as_deref()),
         answer(disk.abort),

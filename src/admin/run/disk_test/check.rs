@@ -12,6 +12,7 @@ use super::answer::{Answer, SILENCE_S, how_to_clear};
 use super::report::Report;
 use super::trials;
 use crate::admin::machines::remote::{Dialogue, Machine, quote};
+use crate::admin::prepare::disk_tests::EVIDENCE;
 use crate::api::{Exit, Failure};
 use crate::drv::disk::{scan, wwid};
 use crate::drv::os::boot::{DeviceName, resolve_device};
@@ -32,14 +33,15 @@ pub fn check(device: &str, with: &Machine, has_data_ok: bool) -> Result<Report, 
     result
 }
 
-/// Tells setup that the disk has passed, and which settings it needs. A reboot of this machine ends that.
+/// Tells setup that the disk has passed, and which settings it needs or offers. A reboot of this machine ends that.
 fn record(wwid: &str, report: &Report) -> io::Result<()> {
     let file = Path::new(PASSED).join(wwid);
     if !report.usable() {
         return fs::remove_file(file);
     }
     fs::DirBuilder::new().recursive(true).mode(0o755).create(PASSED)?;
-    fs::write(file, report.settings().map(|(setting, _)| format!("{setting};")).collect::<String>())
+    let settings = report.settings().map(|(setting, _)| setting).chain(report.offers_evidence().then_some(EVIDENCE));
+    fs::write(file, settings.map(|setting| format!("{setting};")).collect::<String>())
 }
 
 fn check_by_name(name: &str, with: &Machine, has_data_ok: bool) -> Result<Report, Failure> {

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Write};
 
-use super::trials::{Findings, TRIALS};
+use super::trials::{Evidence, Findings, TRIALS};
 use crate::config::defaults::QUEUED_WRITES_MS;
 use crate::ui::render::SCHEMA;
 use crate::ui::text::json::Json;
@@ -33,6 +33,11 @@ impl Report {
         all.into_iter().filter_map(|(applies, line, why)| applies.then_some((line, why)))
     }
 
+    /// True if `fencing.evidence` is known to work on this disk.
+    pub(crate) fn offers_evidence(&self) -> bool {
+        matches!(self.found.evidence, Evidence::Abort | Evidence::Login)
+    }
+
     /// The verdict, with the likely cause if it is bad.
     pub fn verdict(&self) -> String {
         match (self.found.passed, TRIALS.get(self.found.passed)) {
@@ -46,18 +51,29 @@ impl Report {
     }
 
     /// Describes how the target treats writes that are queued at a fence.
-    fn queued_writes(&self) -> String {
-        let known = match self.found.abort {
-            false => "The target cannot abort them.",
-            true => {
+    pub(crate) fn queued_writes(&self) -> String {
+        let wait_s = QUEUED_WRITES_MS / 1000;
+        let known = match &self.found.evidence {
+            Evidence::Abort | Evidence::Login => {
+                return format!(
+                    "With fencing.evidence, a fence ends as soon as the target shows that the fenced node's queued \
+                     writes are over. Without it, each fence waits {wait_s} s for them. Setup turns it on in a \
+                     configuration that it writes, and `quorate cluster evidence on` in any other."
+                );
+            }
+            Evidence::UnknownLogin => {
+                "`quorate cluster evidence on` would end that wait early. This target's maker has changed LIO, so read \
+                 guide/storage.md first."
+            }
+            Evidence::NotTried(why) => &format!("fencing.evidence was not tried, because {why}."),
+            Evidence::Failed(why) => &format!("fencing.evidence would not shorten that: {why}."),
+            Evidence::None if !self.found.abort => "The target cannot abort them.",
+            Evidence::None => {
                 "The target accepts an abort, but this check cannot show that the abort ends those writes. On SCST it \
                  does, and on LIO it does not. Read guide/storage.md before you set trust_abort."
             }
         };
-        format!(
-            "By default, each fence waits {} s for the fenced node's queued writes. {known}",
-            QUEUED_WRITES_MS / 1000
-        )
+        format!("By default, each fence waits {wait_s} s for the fenced node's queued writes. {known}")
     }
 
     /// Id, text and result of each line of the table.
@@ -70,10 +86,16 @@ impl Report {
         let optional = |has: bool| if self.usable() { ["missing", "ok"][usize::from(has)] } else { "not tried" };
         let mut rows: Vec<_> =
             TRIALS.iter().enumerate().map(|(at, trial)| [trial.id, trial.text, result(at)]).collect();
+        let login = match self.found.evidence {
+            Evidence::Login | Evidence::UnknownLogin => "ok",
+            Evidence::Failed(_) => "missing",
+            Evidence::None | Evidence::Abort | Evidence::NotTried(_) => "not tried",
+        };
         rows.extend([
             ["abort", "Optional: PREEMPT AND ABORT", optional(self.found.abort)],
             ["persist", "Optional: the target says keys survive a power loss (APTPL)", optional(self.found.persist)],
             ["full_status", "Optional: READ FULL STATUS names the initiators", optional(self.found.full_status)],
+            ["login", "Optional, on LIO: a login ends the other machine's session", login],
         ]);
         rows
     }
@@ -92,6 +114,7 @@ impl Report {
             json.maybe_text("fault", self.found.fault.as_ref())?;
             json.flag("usable", self.usable())?;
             json.text("verdict", self.verdict())?;
+            json.flag("evidence", self.offers_evidence())?;
             json.list("fencing", |list| self.settings().try_for_each(|(line, _)| list.text("", line)))
         })
     }

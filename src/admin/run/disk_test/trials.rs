@@ -110,7 +110,25 @@ pub const TRIALS: [Trial; 12] = [
     },
 ];
 
-/// The results. The three optional abilities are known only if all trials passed.
+/// Whether the target can show that a fenced node's writes are over.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub enum Evidence {
+    /// It is of no kind that can.
+    #[default]
+    None,
+    /// It is Linux's NVMe target, whose abort waits for them.
+    Abort,
+    /// It is LIO, and a login has ended the other machine's session.
+    Login,
+    /// The same, but its maker has changed it. Nobody has measured whether that login waits.
+    UnknownLogin,
+    /// It is LIO, and the trial was left out for this reason.
+    NotTried(String),
+    /// It is LIO, and the trial has failed for this reason.
+    Failed(String),
+}
+
+/// The results. The optional abilities are known only if all trials passed.
 #[derive(Debug, Default)]
 pub struct Findings {
     /// The number of trials that passed.
@@ -123,6 +141,10 @@ pub struct Findings {
     pub persist: bool,
     /// READ FULL STATUS tells the machines apart.
     pub full_status: bool,
+    /// The use of `fencing.evidence`.
+    pub evidence: Evidence,
+    /// It is LIO under another vendor's name.
+    pub is_changed_lio: bool,
 }
 
 /// Runs the trials up to the first that fails.
@@ -151,7 +173,34 @@ pub fn run(ask: &mut Ask<'_>) -> Result<Findings, String> {
     }
     found.persist &= matches!(probe(ask, "report-capabilities")?, Answer::Persistence { is_active: true, .. });
     found.full_status = probe(ask, "read-full-status")? == Answer::DistinctPorts(true);
+    let kind = ask(0, "target-kind")?.to_string();
+    found.is_changed_lio = kind == "changed lio";
+    found.evidence = match kind.as_str() {
+        "nvmet" if found.abort => Evidence::Abort,
+        "lio" => try_login(ask, Evidence::Login)?,
+        "changed lio" => try_login(ask, Evidence::UnknownLogin)?,
+        _ => Evidence::None,
+    };
     Ok(found)
+}
+
+/// Lets A log in as B, which has its key by now. Returns `success` if B is on another connection afterwards.
+fn try_login(ask: &mut Ask<'_>, success: Evidence) -> Result<Evidence, String> {
+    let connections = [ask(0, "connection")?, ask(1, "connection")?];
+    for (machine, connection) in ["A", "B"].into_iter().zip(&connections) {
+        if let Answer::Failed(why) = connection {
+            return Ok(Evidence::NotTried(format!("machine {machine} {why}")));
+        }
+    }
+    if let Answer::Failed(why) = ask(0, "end-session B")? {
+        return Ok(Evidence::Failed(why));
+    }
+    // The read waits until B has logged in again.
+    ask(1, "read")?;
+    if ask(1, "connection")? == connections[1] {
+        return Ok(Evidence::Failed("the login has left the session of machine B alone".into()));
+    }
+    Ok(success)
 }
 
 /// Some hosts reject an unknown command like a failed path. Like an agent, this believes the third such answer.

@@ -26,7 +26,7 @@ pub const BLOCK_BYTES: usize = 4096;
 const HEAD_BYTES: u64 = 1 << 20;
 /// Partitioning tools leave the end of the first MiB unused.
 pub const BLOCK_AT: u64 = HEAD_BYTES - BLOCK_BYTES as u64;
-const COMMAND_TIMEOUT_MS: u32 = 10_000;
+pub const COMMAND_TIMEOUT_MS: u32 = 10_000;
 /// Attempts at a command that the target asks to have repeated.
 const ATTEMPTS_MAX: u64 = 8;
 const WATCH_MS: u32 = 1000;
@@ -43,9 +43,9 @@ enum Backend {
 
 /// A whole disk. Nothing on this machine can mount it or a partition of it while this exists.
 pub struct Device {
-    path: PathBuf,
+    pub path: PathBuf,
     /// Its directory in sysfs; `None` if it is emulated.
-    dir: Option<PathBuf>,
+    pub dir: Option<PathBuf>,
     file: BlockFile,
     /// The claims on the multipath map of which `file` is a path, or on its partitions.
     _map: Vec<BlockFile>,
@@ -76,6 +76,17 @@ fn tops_of(map: PathBuf) -> Vec<PathBuf> {
     let holders: Vec<PathBuf> = wwid::entries(&map.join("holders")).collect();
     let is_partition = |dir: &PathBuf| wwid::attribute(dir, "dm/uuid").is_some_and(|uuid| uuid.starts_with("part"));
     if !holders.is_empty() && holders.iter().all(is_partition) { holders } else { vec![map] }
+}
+
+/// The multipath map that has the disk with this directory in sysfs as a path.
+fn map_over(unit: &Path) -> Option<PathBuf> {
+    scan::multipath_map(&device_of(unit.into())).and_then(|_| wwid::entries(&unit.join("holders")).next())
+}
+
+/// Is the disk with this directory in sysfs mounted, or held by LVM, md or swap?
+pub fn is_in_use(unit: &Path) -> bool {
+    let tops = map_over(unit).map_or_else(|| vec![unit.into()], tops_of);
+    tops.into_iter().any(|top| claim(&device_of(top)).is_err())
 }
 
 impl Device {

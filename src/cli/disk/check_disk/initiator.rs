@@ -8,7 +8,8 @@ use std::io;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 
-use super::device::{BLOCK_AT, BLOCK_BYTES, Device, failure};
+use super::device::{BLOCK_AT, BLOCK_BYTES, COMMAND_TIMEOUT_MS, Device, failure};
+use super::evidence;
 use crate::admin::run::disk_test::answer::{Answer, SILENCE_S, how_to_clear};
 use crate::admin::run::disk_test::check::locate;
 use crate::api::{Exit, Failure};
@@ -132,6 +133,9 @@ impl Initiator {
             "read" => return Some(io(self.read().map(|mark| Answer::Text(mark.into())))),
             "write" => return Some(io(self.device.write(&self.marked(key(1)?)).map(|()| Answer::Good))),
             "restore" => return Some(io(self.restore().map(|()| Answer::Good))),
+            "target-kind" => return Some(Answer::Text(self.target_kind().into())),
+            "connection" => return Some(evidence::connection(self.device.dir.as_deref())),
+            "end-session" => return Some(evidence::end_session(&self.device.path, key(1)?, COMMAND_TIMEOUT_MS)),
             "read-keys" => PrCommand::ReadKeys,
             "read-reservation" => PrCommand::ReadReservation,
             "read-full-status" => PrCommand::ReadFullStatus,
@@ -145,6 +149,13 @@ impl Initiator {
             _ => return None,
         };
         Some(self.device.send(command.into()).map_or_else(Answer::from, |reply| self.describe(&reply)))
+    }
+
+    fn target_kind(&self) -> &'static str {
+        match self.device.send(PrCommand::ReportCapabilities.into()) {
+            Ok(PrReply::Capabilities(found)) if found.slow_abort.is_some_and(|slow| slow.in_order) => "nvmet",
+            _ => evidence::target_kind(self.device.dir.as_deref()),
+        }
     }
 
     fn describe(&self, reply: &PrReply) -> Answer {

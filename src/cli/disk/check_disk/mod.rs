@@ -1,6 +1,7 @@
 //! `quorate disk test`, and the process that works on the disk for it.
 
 mod device;
+mod evidence;
 pub(crate) mod initiator;
 
 use argh::{ArgsInfo, FromArgs};

@@ -1,7 +1,7 @@
 //! The wait for writes that a target had accepted from a node before its key was removed.
 //!
 //! A missing key stops new writes. Those inside the target end only with a PREEMPT AND ABORT that was answered, on a
-//! target that the operator trusts. In every other case a timer decides. The timer relies on READ KEYS to show
+//! target that the operator trusts, or on `evidence`. Otherwise a timer decides. The timer relies on READ KEYS to show
 //! that the key is gone, since the reply to a PREEMPT can be lost, or can have gone to another coordinator. A target
 //! may answer READ KEYS from memory while its disk stands still, so the timer starts only when the disk has answered a
 //! later block read and a flush.
@@ -14,6 +14,7 @@ use crate::base::limits::DATA_DISKS_MAX;
 use crate::base::{DiskSet, Incarnation, Incarnations, NodeId, View};
 use crate::cluster::cx::Cx;
 use crate::cluster::event::Op;
+use crate::cluster::requests::WaitEnd;
 use crate::cluster::step::Step;
 use crate::cluster::trace::{DrainWait, Trace};
 use crate::config::defaults::ABORT_MS;
@@ -25,10 +26,12 @@ pub(super) struct Drain {
     /// Some incarnation that is no member may have writes queued.
     due: bool,
     /// For each node, the one such incarnation whose key an abort can name.
-    writers: Incarnations,
+    pub(super) writers: Incarnations,
     /// There may be writes that no abort by this node covers: those of writers besides these, whose abort by another
     /// coordinator may still be running, or those that a disk accepted while it had no reservation.
     needs_abort_timer: bool,
+    /// A disk has had a key whose incarnation is made up, and so is not among the writers.
+    has_forged_key: bool,
     /// For each node, an incarnation that has left with all its writes answered.
     left: Incarnations,
     timers: [Timer; DATA_DISKS_MAX],
@@ -51,6 +54,7 @@ impl Drain {
         due: false,
         writers: Incarnations::NONE,
         needs_abort_timer: false,
+        has_forged_key: false,
         left: Incarnations::NONE,
         timers: [Timer::Open; DATA_DISKS_MAX],
     };
@@ -68,6 +72,11 @@ impl Drain {
             self.writers.raise(node, incarnation);
             self.restart();
         }
+    }
+
+    /// May there be writes of others than the writers?
+    pub(super) fn has_unknown_writers(&self) -> bool {
+        self.needs_abort_timer || self.has_forged_key
     }
 
     /// A disk was just read to have no reservation. It accepts the writes of nodes without a key, and no abort finds
@@ -128,14 +137,19 @@ impl Disks {
                     continue;
                 }
                 is_open = true;
-                match incarnation.is_plausible() {
-                    true => self.drain.add_writer(node, incarnation),
-                    false => self.drain.restart(),
+                if incarnation.is_plausible() {
+                    self.drain.add_writer(node, incarnation);
+                } else {
+                    self.drain.has_forged_key = true;
+                    self.drain.restart();
                 }
             }
             if is_open {
                 self.drain.timers[usize::from(disk.index())] = Timer::Open;
             }
+        }
+        if self.iter().any(|disk| self.timer_of(disk) == Timer::Open) {
+            self.evidence.void();
         }
     }
 
@@ -166,9 +180,18 @@ impl Disks {
             return;
         }
         self.drain.timers[index] = Timer::Running(cx.now_ms);
-        if self.drain_end_ms(cx) > 0
-            && let Some(wait) = self.drain_wait(cx)
-        {
+        self.trace_timer(cx, step);
+    }
+
+    /// Logs the wait once all timers run, unless a login is about to end it.
+    pub(super) fn trace_timer(&self, cx: &Cx, step: &mut Step<'_>) {
+        if self.last_timer_ms(cx) > 0 && self.wait_end(cx) != Some(WaitEnd::OpenLogin) {
+            self.trace_wait(cx, step);
+        }
+    }
+
+    pub(super) fn trace_wait(&self, cx: &Cx, step: &mut Step<'_>) {
+        if let Some(wait) = self.drain_wait(cx) {
             step.trace(Trace::Draining(wait));
         }
     }
@@ -199,9 +222,28 @@ impl Disks {
         let (left_ms, awaits_flush) = match self.timer_of(disk) {
             Timer::Open => return None,
             Timer::Fenced(_) => (length_ms, true),
-            Timer::Running(since_ms) => ((since_ms + length_ms).saturating_sub(cx.now_ms), false),
+            Timer::Running(since_ms) => (self.left_ms(cx, disk, since_ms), false),
         };
-        (left_ms > 0).then_some(DrainWait { awaits_flush, left_ms, disk: disk.index(), unanswered })
+        let disk_wait =
+            || DrainWait { awaits_flush, left_ms, disk: disk.index(), unanswered, end: self.end_of(cx, disk) };
+        (left_ms > 0).then(disk_wait)
+    }
+
+    /// The rest of the wait of a disk that has answered its flush at that time.
+    fn left_ms(&self, cx: &Cx, disk: &DataDisk, since_ms: u64) -> u64 {
+        let timer_ms = (since_ms + self.owed_by(cx, disk).0).saturating_sub(cx.now_ms);
+        match self.end_of(cx, disk) {
+            WaitEnd::Evidence => 0,
+            WaitEnd::OpenLogin => timer_ms.max(self.evidence.login_left_ms()),
+            WaitEnd::TrustedAbort | WaitEnd::Timer(_) => timer_ms,
+        }
+    }
+
+    /// How the wait of all disks ends, as things stand; `None` if none is due.
+    pub fn wait_end(&self, cx: &Cx) -> Option<WaitEnd> {
+        let is_trusted = |disk: &DataDisk| self.owed_by(cx, disk).0 == 0;
+        let ends = self.iter().map(|disk| if is_trusted(disk) { WaitEnd::TrustedAbort } else { self.end_of(cx, disk) });
+        if self.drain.due { ends.max() } else { None }
     }
 
     /// The longest wait that is not over. The disks drain at the same time.
@@ -215,8 +257,13 @@ impl Disks {
         self.iter().all(|disk| self.timer_of(disk) != Timer::Open) && self.iter().any(works)
     }
 
-    /// The end of the last wait; 0 until all have begun. A disk that is not fenced may restart the others for ever.
+    /// Until when the coordinator has a reason to wait. A successor would know nothing of an open login.
     pub fn drain_end_ms(&self, cx: &Cx) -> u64 {
+        self.last_timer_ms(cx).max(self.evidence.login_seen_ms())
+    }
+
+    /// The end of the last timer; 0 until all have begun. A disk that is not fenced may restart the others for ever.
+    fn last_timer_ms(&self, cx: &Cx) -> u64 {
         let end_ms = |disk: &DataDisk| match self.timer_of(disk) {
             Timer::Open => None,
             Timer::Fenced(_) => self.wait_of(cx, disk).is_none().then_some(0),

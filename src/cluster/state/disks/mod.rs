@@ -1,12 +1,13 @@
 //! The data disks: their keys and reservations as last read, this node's registrations, and the writes of fenced nodes
 //! that may still land.
 //!
-//! `disk` has one of them, with its commands and answers. `drain` has the timers for queued writes, and `changes`
-//! adds and removes disks. Unless a method says otherwise, it concerns the active disks only.
+//! `disk` has one of them, with its commands and answers. `drain` has the timers for queued writes, `evidence` ends
+//! them early, and `changes` adds and removes disks. Unless a method says otherwise, it concerns the active disks only.
 
 mod changes;
 mod disk;
 mod drain;
+mod evidence;
 
 pub use disk::{Consequence, DataDisk, DiskContext, Permit, Registration};
 
@@ -16,6 +17,7 @@ use heapless::Vec;
 
 use self::changes::Changes;
 use self::drain::Drain;
+use self::evidence::Evidence;
 use crate::base::limits::DATA_DISKS_MAX;
 use crate::base::{DiskSet, Incarnation, NodeId, View};
 use crate::cluster::cx::Cx;
@@ -33,6 +35,7 @@ pub const SHARED_DISK: usize = 0;
 pub struct Disks {
     all: Table,
     drain: Drain,
+    evidence: Evidence,
     changes: Changes,
 }
 
@@ -93,7 +96,8 @@ impl Index<usize> for Disks {
 impl Disks {
     /// No command was sent yet. All disks are active until a view says otherwise.
     pub fn new(cx: &Cx) -> Disks {
-        let mut disks = Disks { all: Table::default(), drain: Drain::DONE, changes: Changes::default() };
+        let (drain, evidence) = (Drain::DONE, Evidence::NONE);
+        let mut disks = Disks { all: Table::default(), drain, evidence, changes: Changes::default() };
         for index in cx.settings.data_disks.indices().iter() {
             disks.all.insert(DataDisk::new(index as u8, cx.settings.data_disks.0[index], DiskRole::Active, cx.now_ms));
         }
@@ -241,12 +245,13 @@ impl Disks {
         }
     }
 
-    /// The committed view is active, so no write of a node outside it is left. `op`: the last operation.
-    pub fn record_activation(&mut self, cx: &Cx, op: Op) {
+    /// The committed view is active, so no write of a node outside it is left.
+    pub fn record_activation(&mut self, cx: &Cx, view: &View, step: &mut Step<'_>) {
         self.drain = Drain::DONE;
+        self.renew_evidence(cx, view, step);
         self.all.iter_mut().for_each(DataDisk::forget_aborts);
         // The keys of this node's earlier incarnations have been removed. The next read shows that it may register.
-        self.read_keys_after(op, |disk| disk.has_earlier_key(cx.identity()));
+        self.read_keys_after(step.counters.op, |disk| disk.has_earlier_key(cx.identity()));
     }
 }
 

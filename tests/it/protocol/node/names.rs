@@ -158,6 +158,7 @@ fn refusal(why: TargetRefusal) -> &'static str {
         TargetRefusal::NoPersistence => "registrations do not outlive a power loss",
         TargetRefusal::NoReservations(_) => "no reservations",
         TargetRefusal::SharedHostId => "another node has its host ID",
+        TargetRefusal::Capitals => "its initiator name has capitals",
         TargetRefusal::OtherDisk => "it has no key of the members",
         TargetRefusal::Multipath => "it belongs to dm-multipath",
     }

@@ -355,6 +355,7 @@ impl World {
             Action::Flush { disk, op } => self.coming.push_back((back_ms, id, Coming::Flushed(*disk, *op))),
             // The traces already show both.
             Action::Lockspace { .. } | Action::Disconnect { .. } => unreachable!("no kernel here has lockspaces"),
+            Action::EndSessions { .. } => unreachable!("these clusters have no evidence"),
             Action::OpenGate { .. } => {}
             Action::Resource { .. } => unreachable!("these clusters have no services"),
             Action::SelfFence(_) | Action::Left(_) => self.machines[id.index()] = None,

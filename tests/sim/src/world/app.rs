@@ -1,7 +1,9 @@
 //! Applications. On every node whose gate has opened they write to the data disks, whatever the agent does.
 
-use quorate::base::{NodeId, Phase, ViewId};
+use quorate::base::{DiskSet, NodeId, Phase, ViewId};
+use quorate::cluster::requests::WaitEnd;
 use quorate::cluster::status::{DiskRole, Stage};
+use quorate::config::defaults::OPEN_LOGIN_MS;
 use quorate::disk::NodeFlags;
 
 use super::machine::{Machine, Power};
@@ -13,6 +15,8 @@ use crate::unit::Nexus;
 
 /// The longest time of a write inside a unit, as measured on LIO with a slow disk (docs/internals/targets.md).
 const WORK_MAX: Micros = 6 * S;
+/// The longest time for which a sick disk holds a write. Only evidence covers that.
+const HELD_MAX: Micros = 100 * S;
 /// The time in which a member that is able to has to remove a key that has come back. It needs about a second.
 const REMOVAL_MAX: Micros = 20 * S;
 
@@ -28,6 +32,10 @@ pub(super) struct WriteFlight {
     ends: Micros,
     /// The write was accepted while the target had lost its reservation or its fence: the exceptions of I4.
     unguarded: bool,
+    /// It takes longer than the timer assumes. Since this time it was inside, and its key was gone if it ever was.
+    held_since: Option<Micros>,
+    /// Its session of open-iscsi has never registered, so no login finds it (docs/reference/limits.md).
+    is_unlisted: bool,
     /// The resource of a service that has issued it.
     resource: Option<Resource>,
     /// That resource has been stopped, and nothing on its machine waits for the write.
@@ -119,7 +127,46 @@ impl World {
     }
 
     fn write_flight(&self, node: usize, disk: usize, write: Write) -> WriteFlight {
-        WriteFlight { node, disk, write, inside: None, ends: 0, unguarded: false, resource: None, abandoned: false }
+        let (inside, held_since, resource) = (None, None, None);
+        let (unguarded, is_unlisted, abandoned) = (false, false, false);
+        WriteFlight { node, disk, write, inside, ends: 0, unguarded, held_since, is_unlisted, resource, abandoned }
+    }
+
+    /// Puts a write of the node into the target, which keeps it for this long.
+    pub(super) fn plant_write(&mut self, node: usize, disk: usize, nexus: Nexus, length: Micros) {
+        let write = Write { who: self.machines[node].incarnation_id(), issued: self.now, under: None };
+        let (ticket, inside, ends) = (self.ticket(), Some(nexus), self.now + length);
+        let unguarded = self.disks[disk].unguarded || self.disks[disk].returned.contains(&self.key_of(write.who.0));
+        self.writes.insert(ticket, WriteFlight { inside, ends, unguarded, ..self.write_flight(node, disk, write) });
+        self.queue.push(ends, Due::WriteDone(ticket));
+    }
+
+    /// Does that for each path to the first disk. No timer excuses these writes.
+    pub fn queue_writes(&mut self, node: NodeId, length: Micros) {
+        (0..self.nexuses_of(node.index(), 0).len()).for_each(|path| self.queue_write_on_path(node, path, length));
+    }
+
+    /// The same for one path.
+    pub fn queue_write_on_path(&mut self, node: NodeId, path: usize, length: Micros) {
+        self.plant_write(node.index(), 0, self.nexuses_of(node.index(), 0)[path], length);
+    }
+
+    /// The nexus of each write inside these disks.
+    pub(super) fn queued_nexuses(&self, disks: DiskSet) -> impl Iterator<Item = Nexus> {
+        self.writes.values().filter(move |flight| disks.contains(flight.disk)).filter_map(|flight| flight.inside)
+    }
+
+    /// The key of this nexus is gone, so no timer for its writes has begun earlier.
+    pub(super) fn note_fenced_writes(&mut self, disk: usize, nexus: Nexus) {
+        let of_it = self.writes.values_mut().filter(|flight| (flight.disk, flight.inside) == (disk, Some(nexus)));
+        of_it.filter_map(|flight| flight.held_since.as_mut()).for_each(|since| *since = self.now);
+    }
+
+    /// The disks have recovered.
+    pub(super) fn release_held_writes(&mut self) {
+        for (ticket, _) in self.writes.iter().filter(|(_, flight)| flight.held_since.is_some()) {
+            self.queue.push(self.now, Due::WriteDone(*ticket));
+        }
     }
 
     /// Whether a stop of this resource has writes to wait for.
@@ -189,17 +236,25 @@ impl World {
         let key = target.key_of(nexus).or_else(|| Some(of_initiator().filter(|_| target.is_lio())?.1));
         let has_returned = key.is_some_and(|key| returned.contains(&key));
         let unguarded = *unguarded || (has_returned && !is_overdue);
+        let has_logins = target.is_lio() && self.options.logins.may_be_on();
+        let is_unlisted = has_logins && !self.options.new_session_at_boot && target.key_of(nexus).is_none();
+        let may_be_held = has_logins && !is_unlisted && self.faults_on && self.writes[&ticket].resource.is_none();
         let slowest = self.slowest_write();
         let is_slow = self.rng.chance(self.options.slow_writes);
         let begins = self.now.max(self.disks[disk].holds_writes_until);
-        let ends = begins + if is_slow { self.rng.between(MS, slowest) } else { self.rng.between(10, MS) };
+        let mut ends = begins + if is_slow { self.rng.between(MS, slowest) } else { self.rng.between(10, MS) };
+        let is_held = may_be_held && self.logins.rng.chance(self.options.logins.held_writes);
+        if is_held {
+            ends = begins + self.logins.rng.magnitude(slowest, HELD_MAX);
+        }
         let flight = self.writes.get_mut(&ticket).expect("just seen");
         (flight.inside, flight.ends, flight.unguarded) = (Some(nexus), ends, unguarded);
+        (flight.held_since, flight.is_unlisted) = (is_held.then_some(self.now), is_unlisted);
         self.queue.push(ends, Due::WriteDone(ticket));
     }
 
     /// An operator who sets `queued_writes_ms` knows that the disk is faster than that.
-    fn slowest_write(&self) -> Micros {
+    pub(super) fn slowest_write(&self) -> Micros {
         WORK_MAX.min(u64::from(self.options.queued_writes_ms) * MS * 6 / 7)
     }
 
@@ -212,12 +267,27 @@ impl World {
         let Some(flight) = self.writes.remove(&ticket) else { return };
         self.counters.writes_taken += 1;
         // The documented exception: after a target lost its state, until a node holds a reservation again.
-        if !flight.unguarded {
+        if !flight.unguarded && !self.is_beyond_the_wait(&flight) {
             self.checker.write_accepted(self.now, flight.disk as u8, &flight.write);
         }
         if let Some(resource) = flight.resource.filter(|_| flight.abandoned && !flight.unguarded) {
             self.check_late_write(flight.node, resource, flight.write.issued);
         }
+    }
+
+    /// The other exceptions: a held write has outlasted the timer that ended the wait, or no login could find it.
+    fn is_beyond_the_wait(&self, flight: &WriteFlight) -> bool {
+        let (node, incarnation) = flight.write.who;
+        let mut evictions =
+            self.checker.active.iter().filter(|(_, id)| self.checker.views[id].view.evicts(node, incarnation));
+        let Some((active, id)) = evictions.next() else { return false };
+        let timer = match self.logins.wait_ends.get(id) {
+            Some(WaitEnd::Evidence) => return flight.is_unlisted,
+            // Clocks drift.
+            Some(WaitEnd::OpenLogin) => u64::from(OPEN_LOGIN_MS) * MS * 6 / 7,
+            Some(WaitEnd::Timer(_) | WaitEnd::TrustedAbort) | None => self.slowest_write(),
+        };
+        flight.held_since.is_some_and(|since| *active >= since + timer)
     }
 
     /// Drops the writes of an initiator that are inside the unit, whichever of its sessions has sent them.

@@ -233,7 +233,7 @@ impl World {
         }
         // A qdisk that came back last, or was replaced, is adopted and claimed only by further views.
         self.run_to(self.now + 3 * S);
-        let bound = self.now + self.options.heal_within;
+        let bound = self.now + self.heal_within();
         let claimed = |world: &World| world.converged() && (!world.options.qdisk || world.all_hold_qdisk());
         while self.checker.violation.is_none() && !claimed(self) && self.now < bound {
             self.run_to(self.now + 250 * MS);
@@ -289,7 +289,7 @@ impl World {
             self.run_to(bound);
         }
         self.heal();
-        let bound = self.now + self.options.heal_within;
+        let bound = self.now + self.heal_within();
         self.run_until_converged(bound);
         if !self.converged() && self.checker.violation.is_none() {
             let text = self.describe_divergence();

@@ -9,6 +9,7 @@
 use quorate::base::trace::Ring;
 use quorate::base::{ConfigStamp, Incarnation};
 use quorate::cluster::{Boot, Node};
+use quorate::scsi::sessions::Sessions;
 
 use super::datagram::Wire;
 use super::machine::{Input, Machine, Power, Word};
@@ -52,6 +53,7 @@ impl World {
         machine.clock = Clock::new(self.now, uptime, rate);
         machine.boot_id = u128::from(self.rng.bits()) << 64 | u128::from(self.rng.bits()) | 1;
         machine.power = Power::On;
+        machine.has_capitals = self.logins.capitals == Some(node);
         self.machines[node] = machine;
         self.boot_host(node);
         self.counters.boots += 1;
@@ -80,8 +82,10 @@ impl World {
         let had_clock = first.clock_s != 0;
         let wire = Wire::new(keys, first.node, first.nonce, settings.nodes);
         let now_ms = machine.clock.ms(self.now);
+        let sessions = Sessions::new(settings.fencing.evidence);
         let core = Box::new(Node::new(settings, first, now_ms));
         let machine = &mut self.machines[node];
+        *machine.sessions = sessions;
         machine.wire = Some(wire);
         machine.node = Some(core);
         machine.had_clock = had_clock;

@@ -4,6 +4,7 @@ use quorate::base::{LockspaceCommand, LockspaceError, LockspaceName};
 use quorate::cluster::event::Op;
 
 use super::datagram::Datagram;
+use super::logins::LoginFlight;
 use super::machine::{Input, Machine};
 use super::medium::Flush;
 use super::multipath::PathDue;
@@ -30,6 +31,8 @@ pub(super) enum Due {
     PrTimeout(u64),
     /// A flush reaches its disk, or returns.
     Flush(Flush),
+    /// A login reaches its target, or looks at its queue again.
+    Login(Box<LoginFlight>),
     /// An event of a disk with several paths.
     Path(PathDue),
     /// A write reaches the unit.
@@ -134,6 +137,7 @@ impl World {
             Due::PrReturn(ticket) => self.pr_return(ticket),
             Due::PrTimeout(ticket) => self.pr_timeout(ticket),
             Due::Flush(flush) => self.advance_flush(flush),
+            Due::Login(flight) => self.advance_login(*flight),
             Due::Path(due) => self.path_event(due),
             Due::WriteLand(ticket) => self.write_land(ticket),
             Due::WriteDone(ticket) => self.write_done(ticket),

@@ -14,6 +14,7 @@ use quorate::cluster::trace::Trace;
 use quorate::cluster::{Action, Node, Settings};
 use quorate::disk::{DiskError, Image, Slot};
 use quorate::scsi::PrOutcome;
+use quorate::scsi::sessions::{Progress, Sessions};
 
 use super::datagram::{Datagram, Wire};
 use super::services::Host;
@@ -32,6 +33,7 @@ pub(super) enum Input {
     QdiskRead(Op, Result<Box<Image>, DiskError>),
     PrDone(u8, Op, Box<PrOutcome>),
     Flushed(u8, Op, bool),
+    SessionsEnded(Op, Progress),
     WritesGivenUp(u8),
     Reads(Reads),
     MissesLargeFrames(bool),
@@ -110,6 +112,12 @@ pub(super) struct Machine {
     pub failed_starts: Vec<FailedStart>,
     /// The state of the data disks' reads, as last reported to the core.
     pub reads: Reads,
+    /// Its agent's table of the sessions of fenced nodes.
+    pub sessions: Box<Sessions>,
+    /// The last `Action::EndSessions`. The agent gives up the logins of any other.
+    pub wanted_login: Op,
+    /// Its initiator's name has capitals.
+    pub has_capitals: bool,
     /// The disk that it takes for the first data disk, if that is another one.
     pub wrong_disk: Option<Box<Unit>>,
     pub score: u16,
@@ -230,6 +238,9 @@ impl Machine {
             leaving: Leaving::No,
             asked_to_leave: false,
             reads: Reads::default(),
+            sessions: Box::new(Sessions::new(false)),
+            wanted_login: 0,
+            has_capitals: false,
             wrong_disk: None,
             score: 1,
             passed_ms: None,

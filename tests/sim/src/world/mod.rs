@@ -12,6 +12,7 @@
 //! | `pr_io` | commands to the data disks |
 //! | `medium` | reads and flushes; disks that stall and queues that fill |
 //! | `multipath` | several paths to a data disk |
+//! | `lio`, `logins` | the sessions of LIO, and the logins that end those of fenced nodes |
 //! | `configs` | configuration changes in the running cluster |
 //! | `growth` | data disks that come and go; agents that join again without a reboot |
 //! | `strangers` | outside initiators, and spontaneous events of targets |
@@ -58,6 +59,8 @@ mod deviate;
 mod due;
 mod growth;
 mod kernel;
+mod lio;
+mod logins;
 mod machine;
 mod medium;
 mod multipath;
@@ -77,6 +80,7 @@ mod switch;
 mod turn;
 
 use due::{Due, Mend};
+pub use logins::LoginFault;
 pub use machine::Lockspace;
 use machine::Machine;
 pub use multipath::Link;
@@ -178,6 +182,7 @@ pub struct World {
     disks: Vec<DataDisk>,
     pr_flights: BTreeMap<u64, PrFlight>,
     multipath: multipath::Multipath,
+    logins: logins::Logins,
     writes: BTreeMap<u64, app::WriteFlight>,
     ticket: u64,
     faults_on: bool,
@@ -266,6 +271,7 @@ impl World {
             disks,
             pr_flights: BTreeMap::new(),
             multipath: multipath::Multipath::new(&options),
+            logins: logins::Logins::new(&options),
             writes: BTreeMap::new(),
             ticket: 0,
             faults_on: options.faults_for > 0,
@@ -339,6 +345,7 @@ impl World {
         self.heal();
         let healed = self.now;
         self.check_nodes_recover();
+        self.fail_logins(None);
         self.end_plocks(self.converged());
         self.check_rewound_members();
         self.counters.heal_us = self.now - healed;
@@ -351,7 +358,7 @@ impl World {
 
     /// L1.
     fn check_nodes_recover(&mut self) {
-        let within = self.options.heal_within + 10 * S;
+        let within = self.heal_within() + 10 * S;
         self.run_until_converged(self.now + within);
         // A machine without a clock whose slot cannot be read reports that and waits for an operator.
         if self.waits_for_operator() {
@@ -549,6 +556,7 @@ fn settings_of(options: &Options, specs: &[ServiceSpec]) -> Settings {
             persist: demand(options.target_persists),
             queued_writes_ms: options.queued_writes_ms,
             trust_abort: options.trust_abort,
+            evidence: options.logins.evidence,
         },
         wait_for_all: options.wait_for_all,
         services: specs.iter().cloned().collect(),

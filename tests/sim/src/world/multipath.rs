@@ -15,7 +15,7 @@ use crate::queue::{MS, Micros};
 use crate::unit::Nexus;
 
 /// The distance between two initiator ports of a machine.
-const PORT: Nexus = 128;
+pub(super) const PORT: Nexus = 128;
 
 /// The condition of a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

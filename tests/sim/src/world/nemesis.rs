@@ -350,6 +350,8 @@ impl World {
             }
         }
         self.heal_paths();
+        self.release_held_writes();
+        self.rename_initiator();
         self.restore_config();
         self.repair_resources();
         for node in 0..self.machines.len() {

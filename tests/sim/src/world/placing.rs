@@ -286,7 +286,7 @@ impl World {
             }
             Action::Pr { .. } => Some(Output::Pr),
             // A flush changes nothing. The directed scenarios delay it, and let it fail.
-            Action::Flush { .. } => None,
+            Action::Flush { .. } | Action::EndSessions { .. } => None,
             Action::Lockspace { .. } | Action::Disconnect { .. } => Some(Output::Lockspace),
             Action::OpenGate { .. } => Some(Output::Gate),
             // Explored worlds have no services.
@@ -332,6 +332,7 @@ fn brief(action: &Action) -> String {
         Action::QdiskRepair { .. } => "repairs the qdisk".to_string(),
         Action::Resource { operation, .. } => format!("{operation:?} of a resource"),
         Action::Pr { disk, command, .. } => format!("disk {disk} <- {command:?}"),
+        Action::EndSessions { .. } => "login".into(),
         Action::Flush { disk, .. } => format!("disk {disk} <- flush"),
         Action::Lockspace { name, command, .. } => format!("lockspace {name}: {}", super::kernel::brief(command)),
         Action::Disconnect { cluster, .. } => format!("kernel: connections only to {cluster}"),

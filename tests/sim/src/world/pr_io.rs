@@ -188,7 +188,7 @@ impl World {
         } else if self.disks[disk].busy_until > self.now {
             self.disks[disk].target.too_busy(command, self.rng.coin())
         } else if reaches {
-            self.carry_out(nexus, node, disk, who, command)
+            self.execute_in_driver(nexus, (node, who), disk, command)
         } else {
             Err(PrError::Transport)
         };
@@ -207,7 +207,7 @@ impl World {
     }
 
     /// The target executes a command, and the checkers observe its effects.
-    fn carry_out(
+    pub(super) fn carry_out(
         &mut self,
         nexus: Nexus,
         node: usize,
@@ -231,6 +231,7 @@ impl World {
             self.checker.preempted(self.now, who, index, *key);
             self.counters.keys_removed += 1;
             self.note_preempt_of_paths(disk, *key);
+            self.note_fenced_writes(disk, *nexus);
             let DataDisk { target, returned, unseen, cut_off, .. } = &mut self.disks[disk];
             let had_returned = returned.contains(key);
             if had_returned && target.is_lio() && unseen.contains(key) {

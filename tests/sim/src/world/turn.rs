@@ -98,6 +98,7 @@ impl World {
             }
             Input::PrDone(disk, op, outcome) => Event::PrDone { disk: *disk, op: *op, outcome: (**outcome).clone() },
             Input::Flushed(disk, op, good) => Event::Flushed { disk: *disk, op: *op, good: *good },
+            Input::SessionsEnded(op, progress) => Event::SessionsEnded { op: *op, progress: *progress },
             Input::WritesGivenUp(disk) => Event::WritesGivenUp(*disk),
             Input::Reads(reads) => Event::Reads(*reads),
             Input::Score(score) => Event::Score(*score),
@@ -197,6 +198,8 @@ impl World {
                 Trace::ConfigTaken(_) => {
                     self.counters.configs_taken += 1;
                     self.follow_config(node);
+                    let machine = &mut self.machines[node];
+                    machine.sessions.turn(machine.node.as_ref().is_some_and(|core| core.settings().fencing.evidence));
                 }
                 Trace::Started(incarnation) => {
                     self.machines[node].incarnation = incarnation;
@@ -204,7 +207,10 @@ impl World {
                     self.checker.started(who, boot);
                 }
                 Trace::Committed(id, _) => self.check_commit(node, id),
-                Trace::Activated(..) => self.check_claim(node),
+                Trace::Activated(id, _) => {
+                    self.check_claim(node);
+                    self.note_wait_end(node, id);
+                }
                 Trace::QdiskUp => {
                     if let Some(written) = self.machines[node].unconfirmed_slot.take() {
                         self.checker.slot_reported(&written);
@@ -301,6 +307,7 @@ impl World {
             Action::QdiskRead { op, .. } => self.qdisk_read(node, op, in_time),
             Action::Pr { disk, op, command, .. } => self.pr_issue(node, disk, op, in_time, command),
             Action::Flush { disk, op } => self.begin_flush(node, disk.into(), op),
+            Action::EndSessions { op, disks, writers, .. } => self.end_sessions(node, (op, in_time), disks, &writers),
             Action::Lockspace { op, name, command } => self.lockspace_command(node, op, name, command),
             Action::Disconnect { op, cluster, incarnations } => self.disconnect(node, op, cluster, &incarnations),
             Action::Resource { op, service, resource, operation, guarding, timeout_ms } => {
@@ -348,6 +355,7 @@ impl World {
             Action::QdiskWrite { not_after_ms, .. }
             | Action::QdiskRepair { not_after_ms, .. }
             | Action::QdiskRead { not_after_ms, .. }
+            | Action::EndSessions { not_after_ms, .. }
             | Action::Pr { not_after_ms, .. } => now_ms <= *not_after_ms,
             _ => true,
         }

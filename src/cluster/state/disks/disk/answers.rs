@@ -130,6 +130,9 @@ impl DataDisk {
                 self.question_answered(TargetRefusal::NoPreemptAbort);
             }
             (PrCommand::PreemptAbort { victim, .. } | PrCommand::Preempt { victim, .. }, _) => {
+                if let Some((node, incarnation)) = victim.owner(context.own.cluster) {
+                    self.quiesce.removed.raise(node, incarnation);
+                }
                 return Consequence::Preempted { victim, good: true };
             }
             (
@@ -163,6 +166,9 @@ impl DataDisk {
             if (Incarnation(1)..=self.quiesce.aborted.of(node)).contains(&incarnation) {
                 self.quiesce.aborted.0[node.index()] = Incarnation::NONE;
                 self.path.not_before_ms = step.now_ms + context.pause_ms;
+            }
+            if self.quiesce.removed.of(node) == incarnation {
+                self.quiesce.removed.0[node.index()] = Incarnation::NONE;
             }
         }
         (self.keys, self.keys_op, self.keys_ms) = (keys, op, Some(step.now_ms));

@@ -4,7 +4,7 @@
 use super::{Consequence, DataDisk, Registration};
 use crate::base::PrKey;
 use crate::cluster::cx::Cx;
-use crate::cluster::event::{Action, Op, SelfFence};
+use crate::cluster::event::{Action, Op, SelfFence, TargetRefusal};
 use crate::cluster::status::DiskRole;
 use crate::cluster::step::Step;
 use crate::cluster::trace::Trace;
@@ -91,6 +91,7 @@ impl DataDisk {
             let is_overdue = !self.path.hung && cx.now_ms - sent_ms > self.timeout_ms(cx, command);
             return is_overdue.then(|| self.overdue(command, step));
         }
+        self.refused.take_if(|why| *why == TargetRefusal::Capitals && !cx.settings.fencing.evidence);
         if let Some(command) = self.next_command(cx, permit?) {
             self.send(cx, command, step);
         }

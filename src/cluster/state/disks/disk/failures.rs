@@ -88,6 +88,9 @@ impl DataDisk {
         if error == PrError::SharedHostId {
             self.refuse(TargetRefusal::SharedHostId, step);
         }
+        if error == PrError::Capitals {
+            self.refuse(TargetRefusal::Capitals, step);
+        }
         let verdict = match command {
             PrCommand::Register { .. } | PrCommand::Unregister { .. } | PrCommand::Confirm { .. } => {
                 self.registration_failed(op, command, error)

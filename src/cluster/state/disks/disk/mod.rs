@@ -22,7 +22,7 @@ use crate::base::limits::{KEYS_MAX, NODES_MAX};
 use crate::base::{ClusterId, Incarnation, Incarnations, NodeId, NodeSet, PrKey};
 use crate::cluster::cx::{Cx, Identity};
 use crate::cluster::event::{Op, SelfFence, TargetRefusal};
-use crate::cluster::status::{DataStatus, DiskRole};
+use crate::cluster::status::{Barrier, DataStatus, DiskRole};
 use crate::config::Fencing;
 use crate::scsi::{Held, Port, PrCommand, PrError, Registrant, SlowAbort, TYPE_WERO};
 
@@ -123,6 +123,8 @@ struct Quiesce {
     abort_begun: NodeSet,
     /// For each node, the highest incarnation whose abort this node has seen end.
     aborted: Incarnations,
+    /// For each node, the incarnation whose key this node has removed since the last activation, and not read since.
+    removed: Incarnations,
     /// The victims that were ordered to register again, and whose REGISTER has arrived.
     ordered_keys_read: NodeSet,
     /// An NVMe target that has lost its keys accepts anybody's writes. No abort finds those, so they may land until
@@ -270,6 +272,7 @@ impl DataDisk {
             quiesce: Quiesce {
                 abort_begun: NodeSet::EMPTY,
                 aborted: Incarnations::NONE,
+                removed: Incarnations::NONE,
                 ordered_keys_read: NodeSet::EMPTY,
                 keyless_writes_until_ms: 0,
                 flush_op: None,
@@ -353,6 +356,15 @@ impl DataDisk {
     /// Set if the key of a victim is gone before its abort has ended.
     pub fn slow_abort(&self) -> Option<SlowAbort> {
         self.probe.slow_abort
+    }
+
+    /// The way in which this target can show that a fenced node's writes are over.
+    pub fn barrier(&self) -> Option<Barrier> {
+        if self.is_lio() {
+            return Some(Barrier::Login);
+        }
+        // Only Linux's target is known to answer in order, and that one waits (`nvmet_pr_do_abort`).
+        (self.uses_abort() && self.slow_abort().is_some_and(|slow| slow.in_order)).then_some(Barrier::Abort)
     }
 
     /// The time that a fence waits for the writes in this disk's queue even if all answers arrive.
@@ -499,6 +511,17 @@ impl DataDisk {
         self.quiesce.aborted.of(node) >= incarnation
     }
 
+    /// Has this node removed the key of that incarnation, with no other attempt that may have removed it before? A key
+    /// can come back by a late REGISTER, and then names only one of its sessions.
+    pub(super) fn was_removed_alone(&self, node: NodeId, incarnation: Incarnation) -> bool {
+        self.quiesce.removed.of(node) == incarnation && !self.quiesce.abort_begun.contains(node)
+    }
+
+    /// May a PREEMPT after this operation have listed sessions?
+    pub(super) fn has_listed_since(&self, op: Op) -> bool {
+        self.is_lio() && self.preempt_op > op
+    }
+
     /// May writes still land that the target accepted while it had no keys? No abort finds those.
     pub fn may_have_keyless_writes(&self, cx: &Cx) -> bool {
         cx.now_ms < self.quiesce.keyless_writes_until_ms
@@ -514,7 +537,7 @@ impl DataDisk {
     }
 
     pub(super) fn forget_aborts(&mut self) {
-        self.quiesce.abort_begun = NodeSet::EMPTY;
+        (self.quiesce.abort_begun, self.quiesce.removed) = (NodeSet::EMPTY, Incarnations::NONE);
     }
 
     pub(super) fn note_ordered_keys(&mut self, arrived: NodeSet) {
@@ -567,6 +590,7 @@ impl DataDisk {
             abort: self.probe.abort,
             lio: self.is_lio(),
             queued_writes_ms: if self.probe.abort.is_some() { self.queued_writes_ms(cx) } else { 0 },
+            barrier: if cx.settings.fencing.evidence { self.barrier() } else { None },
             persist: self.probe.persist,
             refused: self.refused,
             error: self.path.error,

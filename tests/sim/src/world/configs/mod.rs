@@ -121,6 +121,7 @@ impl World {
             _ => {}
         }
         self.change(&mut settings);
+        settings.fencing.evidence ^= self.options.logins.is_toggled && settings.config_version.is_multiple_of(2);
         self.change_services(&mut settings);
         self.maybe_make_typo(&mut settings);
         self.change_disks(&mut settings);
@@ -263,7 +264,10 @@ impl World {
     pub(super) fn receive_config(&mut self, node: usize, boot: u32, number: usize) {
         if self.machines[node].power == Power::On && self.may_change_key(node, number) {
             let settings = self.configs.known[number].settings.clone();
-            self.give(node, boot, Input::Config(Box::new(settings)));
+            let machine = &mut self.machines[node];
+            if machine.boot == boot && (!settings.fencing.evidence || machine.sessions.turn(true)) {
+                self.give(node, boot, Input::Config(Box::new(settings)));
+            }
         }
     }
 
