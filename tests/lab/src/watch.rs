@@ -79,6 +79,29 @@ impl<'a, M: Machines> Watch<'a, M> {
         Ok(id.try_into()?)
     }
 
+    /// Waits until the only node that was out is a member again. After a few failures the coordinator would keep it out
+    /// for minutes, so this admits it.
+    pub fn readmit(&self, id: u8) -> Result<()> {
+        let admit = || -> Result<bool> {
+            let coordinator = self.coordinator(self.but(&[id])[0])?;
+            let status = self.status(coordinator)?;
+            if status.health.reasons.iter().any(|reason| reason.kind == "kept-out") {
+                self.answer(coordinator, &format!("admit {id}\nyes"))?;
+            }
+            Ok(status.nodes as usize == self.ids().len())
+        };
+        // A node that is booting does not answer.
+        wait::until(&format!("node {id} to join"), TOGETHER_WITHIN, || Ok(admit().unwrap_or(false).then_some(())))
+    }
+
+    /// The latest entry of `fences` for a node, as the coordinator of the others has it.
+    pub fn last_fence(&self, id: u8) -> Result<serde_json::Value> {
+        let report = self.lab.report(self.coordinator(self.but(&[id])[0])?, "fences", ANSWER_WITHIN)?;
+        let rows = report["fences"].as_array().into_iter().flatten().filter(|row| row["node"] == id);
+        let last = rows.min_by_key(|row| row["ms_ago"].as_u64());
+        last.cloned().with_context(|| format!("no fence of node {id} in {report}"))
+    }
+
     /// The reply of a node to a command, with wrapped lines joined.
     pub fn answer(&self, id: u8, command: &str) -> Result<String> {
         Ok(self.lab.command(id, command, ANSWER_WITHIN)?.replace("\n    ", " "))

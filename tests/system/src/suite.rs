@@ -51,6 +51,12 @@ const IN_VMS: &[(&str, Tier, &str)] = &[
     ("vm::late-write", Subject, "late-write --rounds 1"),
     ("vm::late-write-on-nvmet", Subject, "late-write --rounds 1 --target nvmet"),
     ("vm::lio-queued", Subject, "lio-queued --rounds 1"),
+    ("vm::lio-evidence", Subject, "evidence --rounds 3"),
+    (
+        "vm::lio-evidence-on-6.12",
+        Subject,
+        "evidence --rounds 3 --target-kernel trixie --only one-path --only two-paths",
+    ),
     ("vm::lio-restart", Subject, "lio-restart"),
     ("vm::check-disk", Subject, "check-disk"),
     ("vm::check-disk-on-tgt", Subject, "check-disk --target tgt"),
@@ -60,6 +66,7 @@ const IN_VMS: &[(&str, Tier, &str)] = &[
     ("vm::pr-on-istgt", Subject, "pr --target istgt"),
     // In these three the rounds differ: the victim has another role, or another path is cut.
     ("vm::gfs2", Subject, "gfs2 --rounds 3 --minutes 5"),
+    ("vm::gfs2-on-evidence", Subject, "gfs2 --nodes 3 --open-iscsi --only fences --rounds 9"),
     ("vm::multipath", Subject, "multipath --rounds 2"),
     ("vm::multipath-same-lun", Subject, "multipath-same-lun --rounds 2"),
     ("vm::appliance", Subject, "appliance"),

@@ -252,9 +252,9 @@ fn disturb_target(lab: &Lab, verb: &str) -> Result<()> {
             Ok(())
         }
         "on" => lio.boot(),
-        "stall" => lio.stall(),
-        "hold-writes" => lio.hold_writes(),
-        "good" => lio.limit_writes(0),
+        "stall" => lab.backing()?.stall(),
+        "hold-writes" => lab.backing()?.hold_writes(),
+        "good" => lab.backing()?.limit_writes(0),
         _ => bail!("expected one of: off, on, stall, hold-writes, good"),
     }
 }

@@ -21,10 +21,11 @@ use super::gateway::Gateway;
 use super::initiator::{Disk, attach_disks};
 use super::line::Line;
 use super::node::{Guest, Node};
+use super::open_iscsi;
 use super::qemu::{Accelerator, Vm};
 use super::relay::{self, Relay};
 use super::switch::{GATEWAY_PORT, Switch};
-use super::target::{DATA_BYTES, Kind, Layout, Lio, Place, Target, nvmet};
+use super::target::{Backing, DATA_BYTES, Kind, Layout, Lio, Place, Target, nvmet};
 use super::toolbox;
 use crate::config::Config;
 use crate::disk_file::{self, DiskFile};
@@ -46,6 +47,8 @@ pub struct LabOptions {
     pub board: String,
     /// Debian suites whose kernels the nodes boot, in turn. If empty, all boot the board's kernel.
     pub kernels: Vec<String>,
+    /// The Debian suite whose kernel LIO runs in; by default that of this machine.
+    pub target_kernel: Option<String>,
     /// The cluster configuration in the nodes' image; without one, the nodes boot toolboxes instead of agents.
     pub config: Option<Config>,
     /// Use KVM even if it does not seem usable.
@@ -54,13 +57,15 @@ pub struct LabOptions {
     pub extras: Extras,
     /// The size of the data disk.
     pub data_bytes: u64,
-    /// Each node has a second path to each LUN, as SCSI id 1 and under another initiator name.
+    /// Each node has a second path to each LUN, as SCSI id 1 and under another initiator name. That of an own initiator
+    /// leads to a second portal group.
     pub two_paths: bool,
     /// An installed system that the nodes boot in place of our image.
     pub installed: Option<Installed>,
     /// A VHDX with the configuration, which the board's firmware boots in place of a new image.
     pub image: Option<PathBuf>,
-    /// QEMU attaches no disk to the installed system. It has a card that leads to the target, and logs in by itself.
+    /// QEMU attaches no disk. A node has a card that leads to the target, and logs in by itself. Our image needs
+    /// [`open_iscsi::add_to`](super::open_iscsi::add_to) for that.
     pub own_initiator: bool,
     /// That initiator finds a second empty LUN, of twice the size.
     pub second_lun: bool,
@@ -85,6 +90,7 @@ impl Default for LabOptions {
             copy_of: None,
             board: "qemu-q35".into(),
             kernels: Vec::new(),
+            target_kernel: None,
             config: None,
             kvm: false,
             extras: Extras::default(),
@@ -253,7 +259,7 @@ impl Lab {
         let started = Instant::now();
         let place = Place {
             board: &board,
-            kernel: &own_kernel,
+            kernel: &Kernel::fetch(&board.kernel.package, options.target_kernel.as_deref())?,
             accelerator,
             run: &run,
             data_bytes: options.data_bytes,
@@ -261,6 +267,10 @@ impl Lab {
         };
         let target = Target::start(options.target, layout, &place)?;
         eprintln!("target {} is ready at {} after {:.1?}", options.target, target.portal, started.elapsed());
+        let has_two_groups = options.own_initiator && options.two_paths;
+        if has_two_groups {
+            target.lio()?.add_portal_group()?;
+        }
         let ids: Vec<u8> = (1..=options.nodes + u8::from(options.copy_of.is_some())).collect();
         let switch = Switch::start(&run, &[&ids[..], &[GATEWAY_PORT]].concat())?;
         let describe = |name: &str, host: u8, kernel: &Kernel, initrd: &Path, args: &[String], disks: &[Disk]| {
@@ -274,7 +284,8 @@ impl Lab {
         };
         let wire = |id: u8, lun: u8| -> Result<Wire> {
             let port = options.first_port.map_or(0, |first| first + u16::from(2 * id + lun));
-            let relay = Relay::start_on(port, &target.portal)?;
+            let portal = if has_two_groups && lun == 1 { target.second_portal() } else { target.portal.clone() };
+            let relay = Relay::start_on(port, &portal)?;
             let disk = Disk::of(&target, lun, &relay.portal(), &format!("node{id}"));
             Ok(Wire { disk, relay })
         };
@@ -306,7 +317,13 @@ impl Lab {
                 (None, None) => {
                     let chosen = options.copy_of.filter(|_| id > options.nodes).unwrap_or(id);
                     let (kernel, initrd) = &images[usize::from(chosen - 1) % images.len()];
-                    describe(&name, id, kernel, initrd, &[format!("quorate.node={chosen}")], &disks)
+                    let args = [format!("quorate.node={chosen}")];
+                    let mut vm =
+                        describe(&name, id, kernel, initrd, &args, if options.own_initiator { &[] } else { &disks });
+                    if options.own_initiator {
+                        open_iscsi::attach(&mut vm, &disks[..1 + usize::from(has_two_groups)]);
+                    }
+                    vm
                 }
             };
             if options.pstore {
@@ -398,6 +415,12 @@ impl Lab {
     /// The number of sessions that a node has had with a disk. Each new session is a new I_T nexus.
     pub fn sessions(&self, node: u8, which: Which) -> Result<u32> {
         Ok(self.wire(node, which)?.relay.sessions())
+    }
+
+    /// The initiator's name in each login on the paths of a node.
+    pub fn logins(&self, node: u8) -> Result<Vec<String>> {
+        self.node(node)?;
+        Ok(self.paths[usize::from(node) - 1].iter().flat_map(|wire| wire.relay.logins()).collect())
     }
 
     /// Lets every node keep its I_T nexus with the data disk when it logs in again: see [`Relay::keep_isid`].
@@ -515,6 +538,11 @@ impl Lab {
     /// The machine of the target, which must be LIO.
     pub fn lio(&self) -> Result<Lio<'_>> {
         self.target.lio()
+    }
+
+    /// The disk behind the data LUN, if the target runs in a VM.
+    pub fn backing(&self) -> Result<Backing<'_>> {
+        self.target.backing()
     }
 
     /// Fails if the target has died.

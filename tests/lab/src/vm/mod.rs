@@ -11,6 +11,7 @@ pub mod initiator;
 pub mod lab;
 pub mod line;
 pub mod node;
+pub mod open_iscsi;
 pub mod qemu;
 pub mod relay;
 pub mod router;

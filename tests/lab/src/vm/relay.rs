@@ -52,6 +52,8 @@ pub enum Path {
     /// Holds the answers to commands and to task management, while pings and logins pass. This fakes a target whose
     /// abort blocks the disk, as that of SCST does.
     Blocked,
+    /// Drops the answers to logins. A session that is open goes on.
+    SwallowsLogins,
     /// The target refuses the writes that include this sector, or all writes.
     WriteErrors(Option<u32>),
     /// The target refuses reads and writes with LOGICAL BLOCK ADDRESS OUT OF RANGE. Reservation commands pass.
@@ -74,6 +76,7 @@ impl fmt::Display for Path {
             Self::Throttled(period) => write!(out, "limited to one command in {} ms", period.as_millis()),
             Self::Hang => out.write_str("hanging"),
             Self::Blocked => out.write_str("blocked"),
+            Self::SwallowsLogins => out.write_str("swallowing the answers to logins"),
             Self::WriteErrors(_) => out.write_str("failing writes"),
             Self::Errors => out.write_str("failing reads and writes"),
             Self::Gone => out.write_str("unmapped by the target"),
@@ -127,6 +130,8 @@ struct State {
     /// The ISID of the last login.
     isid: Option<Vec<u8>>,
     keeps_isid: bool,
+    /// The initiator's name in each login.
+    logins: Vec<String>,
 }
 
 impl Relay {
@@ -151,6 +156,7 @@ impl Relay {
             preempts: Vec::new(),
             isid: None,
             keeps_isid: false,
+            logins: Vec::new(),
         };
         let shared = Arc::new(Shared { target: target.into(), state: Mutex::new(state), changed: Condvar::new() });
         let theirs = Arc::clone(&shared);
@@ -167,6 +173,11 @@ impl Relay {
     /// another name if a connection is closed, or if a reply takes more than about 15 seconds.
     pub fn sessions(&self) -> u32 {
         self.shared.state().sessions
+    }
+
+    /// The initiator's name in each login so far.
+    pub fn logins(&self) -> Vec<String> {
+        self.shared.state().logins.clone()
     }
 
     /// When the target received each of the writes that it accepted.
@@ -239,11 +250,13 @@ impl State {
         }
     }
 
-    /// Records the ISID of a login, or replaces it with the one that is kept.
+    /// Records the name and the ISID of a login, or replaces that with the one that is kept.
     fn name_session(&mut self, pdu: &mut [u8]) {
         if pdu[0] & 0x3f != LOGIN_REQUEST {
             return;
         }
+        let keys = String::from_utf8_lossy(&pdu[HEADER_BYTES..]);
+        self.logins.extend(keys.split('\0').find_map(|key| key.strip_prefix("InitiatorName=")).map(String::from));
         match &self.isid {
             Some(kept) if self.keeps_isid => pdu[ISID].copy_from_slice(kept),
             _ => self.isid = Some(pdu[ISID].to_vec()),
@@ -327,7 +340,11 @@ impl Shared {
         loop {
             read_pdu(from, &mut pdu)?;
             self.state().track(&pdu);
-            if self.passed(None)? != Path::Blocked {
+            let path = self.passed(None)?;
+            if path == Path::SwallowsLogins && pdu[0] == LOGIN_RESPONSE {
+                continue;
+            }
+            if path != Path::Blocked {
                 // At the latest, the next ping brings these out.
                 to.write_all(&std::mem::take(&mut held))?;
             } else if !matches!(pdu[0], NOP_IN | LOGIN_RESPONSE) {
@@ -409,7 +426,7 @@ fn spoil(pdu: &mut [u8], path: Path) {
         Path::Misdirected if matches!(pdu[CDB_AT], 0x12 | 0x5e | 0x5f) => pdu[LUN_AT + 1] = 1,
         Path::Unenforced if matches!(pdu[CDB_AT], 0x5e | 0x5f) && pdu[LUN_AT + 1] == 1 => pdu[LUN_AT + 1] = 3,
         Path::Good | Path::Slow(_) | Path::Throttled(_) | Path::Hang | Path::Blocked | Path::Cut => {}
-        Path::WriteErrors(_) | Path::Misdirected | Path::Unenforced => {}
+        Path::WriteErrors(_) | Path::Misdirected | Path::Unenforced | Path::SwallowsLogins => {}
     }
 }
 

@@ -100,6 +100,12 @@ pub const SCENARIOS: &[Scenario] = &[
         run: lio::queued::run,
     },
     Scenario {
+        name: "evidence",
+        what: "nor do those that the target holds for a minute, if the fence ends on evidence",
+        trials: || names(&lio::evidence::TRIALS),
+        run: lio::evidence::run,
+    },
+    Scenario {
         name: "lio-restart",
         what: "power cuts of LIO after a fence",
         trials: || names(&lio::restart::TRIALS),

@@ -28,10 +28,13 @@ pub struct Run {
     /// boot the kernel of this Debian suite: bookworm, trixie, trixie-backports; if repeated, the nodes take turns
     #[argh(option, long = "kernel")]
     pub kernels: Vec<String>,
+    /// run LIO on the kernel of this Debian suite
+    #[argh(option)]
+    pub target_kernel: Option<String>,
     /// the Debian suite of scenarios that install one, apart from the services: trixie (default) or bookworm
     #[argh(option, default = "distro::SUITE.into()")]
     pub suite: String,
-    /// setup only: the machines log in to the target with open-iscsi
+    /// setup and gfs2 only: the machines log in to the target with open-iscsi, and fences end on evidence
     #[argh(switch)]
     pub open_iscsi: bool,
     /// setup, formed, thin-pool and release-image only: take the package or the image from this directory of
@@ -53,8 +56,8 @@ pub struct Run {
     /// race only: play only this fault, such as power-loss; can be repeated
     #[argh(option, long = "fault")]
     pub faults: Vec<String>,
-    /// split, late-write, lio-queued, multipath, race, storage, and the trials mount-race and blackout of gfs2:
-    /// number of rounds (default: 10)
+    /// split, late-write, lio-queued, evidence, multipath, race, storage, and the trials mount-race, blackout and
+    /// fences of gfs2: number of rounds (default: 10)
     #[argh(option, default = "10")]
     pub rounds: u32,
     /// number of nodes: 3 to 5 for gfs2, 2 to 16 for kit (default: 5)
@@ -79,7 +82,7 @@ pub struct Run {
     /// debian only: make the initramfs with dracut instead of initramfs-tools
     #[argh(switch)]
     pub dracut: bool,
-    /// lio-queued only: number of writes that the victim keeps queued, 1 to 32 (default: 6)
+    /// lio-queued and evidence only: number of writes that the victim keeps queued, 1 to 32 (default: 6)
     #[argh(option, default = "6")]
     pub writes: u8,
     /// lio-queued and lio-restart only: fencing.queued_writes_ms (default: not set in the configuration)
@@ -101,7 +104,8 @@ impl Run {
     /// The options of a lab with this many nodes.
     pub fn options(&self, nodes: u8, config: Option<Config>) -> LabOptions {
         let (target, board, kvm) = (self.target, self.board.clone(), self.kvm);
-        LabOptions { target, nodes, board, kernels: self.kernels.clone(), config, kvm, ..LabOptions::default() }
+        let (kernels, target_kernel) = (self.kernels.clone(), self.target_kernel.clone());
+        LabOptions { target, nodes, board, kernels, target_kernel, config, kvm, ..LabOptions::default() }
     }
 
     /// Boots all nodes of a configuration in a lab whose options `adapt` may change, and runs a scenario on them.

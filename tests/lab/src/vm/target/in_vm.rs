@@ -13,6 +13,8 @@ use crate::vm::qemu::Vm;
 use crate::vm::toolbox;
 
 pub const READY_WITHIN: Duration = Duration::from_secs(90);
+/// With the target's port, this address leads to the guest's port 3261.
+pub const SECOND_ADDRESS: &str = "127.0.0.2";
 
 /// Boots the VM, and waits until `script` has configured a target on the guest's port 3260. The script finds
 /// each of the `disks`, a name and a file, with `disk_with NAME`.
@@ -40,8 +42,9 @@ pub fn start(
         vm.add(&["-drive", &drive]);
         vm.add(&["-device", &format!("virtio-blk-pci,drive={disk},serial={disk}")]);
     }
-    // restrict=on: only the forwarded port reaches the guest, and the guest reaches nothing.
-    let network = format!("user,id=wire,restrict=on,hostfwd=tcp:127.0.0.1:{port}-:3260");
+    // restrict=on: only the forwarded ports reach the guest, and the guest reaches nothing.
+    let ports = format!("hostfwd=tcp:127.0.0.1:{port}-:3260,hostfwd=tcp:{SECOND_ADDRESS}:{port}-:3261");
+    let network = format!("user,id=wire,restrict=on,{ports}");
     vm.add(&["-netdev", &network]);
     place.board.network.device.iter().for_each(|device| vm.add(&["-device", &format!("{device},netdev=wire")]));
     if let Some(saved) = place.saved {

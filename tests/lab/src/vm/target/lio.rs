@@ -2,8 +2,7 @@
 
 use std::process::Command;
 
-use anyhow::{Context, Result};
-use serde_json::json;
+use anyhow::Result;
 use xtask::process;
 use xtask::qemu::lio;
 
@@ -24,26 +23,15 @@ fi";
 pub struct Lio<'a>(pub(in crate::vm) &'a Node);
 
 impl Lio<'_> {
-    /// Limits the backing disk of the data LUN to this many writes a second; 0 lifts the limit.
-    pub fn limit_writes(&self, per_second: u32) -> Result<()> {
-        self.throttle("iops_wr", per_second)
+    /// Adds a second portal group with the same LUNs, to which [`Target::second_portal`](super::Target::second_portal)
+    /// leads.
+    pub fn add_portal_group(&self) -> Result<()> {
+        self.shell("add_portal_group")
     }
 
-    /// After one more request, the backing disk of the data LUN stands still until the next `limit_writes`.
-    pub fn stall(&self) -> Result<()> {
-        self.throttle("bps", 1)
-    }
-
-    /// Like `stall`, but the disk still answers reads.
-    pub fn hold_writes(&self) -> Result<()> {
-        self.throttle("bps_wr", 1)
-    }
-
-    fn throttle(&self, key: &str, limit: u32) -> Result<()> {
-        let mut limits =
-            json!({ "device": "data", "bps": 0, "bps_rd": 0, "bps_wr": 0, "iops": 0, "iops_rd": 0, "iops_wr": 0 });
-        limits[key] = limit.into();
-        self.0.qmp("block_set_io_throttle", limits).map(drop)
+    /// Gives an initiator an ACL that demands CHAP. The user is `cluster`.
+    pub fn demand_chap(&self, initiator: &str, secret: &str) -> Result<()> {
+        self.shell(&format!("demand_chap {initiator} {secret}"))
     }
 
     /// Restarts the target without its keys, and with an identity in which no agent recognizes LIO.
@@ -51,14 +39,6 @@ impl Lio<'_> {
         self.shell("touch /etc/target/disguised; rm -f /etc/target/pr/*; sync")?;
         self.kill();
         self.boot()
-    }
-
-    /// The number of writes that LIO has passed to the backing disk of the data LUN, and that are not complete.
-    pub fn queued_writes(&self) -> Result<usize> {
-        let printed = self.0.command("cat /sys/block/$(basename $(disk_with data))/inflight", ANSWER_WITHIN)?;
-        // Reads come first, then writes. The kernel may have written to the console before.
-        let writes = printed.split_whitespace().last().and_then(|writes| writes.parse().ok());
-        writes.with_context(|| format!("no number of writes in `{printed}`"))
     }
 
     /// From the next boot on, each initiator that is logged in now has an ACL, as administrators make them. Otherwise
@@ -135,6 +115,19 @@ echo 1 > $group/attrib/generate_node_acls
 echo 1 > $group/attrib/cache_dynamic_acls
 mkdir $group/np/0.0.0.0:3260
 echo 1 > $group/enable
+add_portal_group() {
+    second=${group%1}2
+    mkdir $second && for lun in $group/lun/*; do
+        mkdir $second/lun/${lun##*/} && ln -s $(readlink -f $lun/store) $second/lun/${lun##*/}/store
+    done && for name in authentication demo_mode_write_protect generate_node_acls cache_dynamic_acls; do
+        cat $group/attrib/$name > $second/attrib/$name
+    done && mkdir $second/np/0.0.0.0:3261 && echo 1 > $second/enable
+}
+demand_chap() {
+    acl=$group/acls/$1
+    mkdir $acl && for lun in $group/lun/*; do mkdir $acl/${lun##*/} && ln -s $lun $acl/${lun##*/}/lun; done &&
+        echo -n cluster > $acl/auth/userid && echo -n $2 > $acl/auth/password && echo 1 > $acl/attrib/authentication
+}
 add_lun() {
     store=$target/core/rd_mcp_0/more$1
     export_store $1 rd_pages=$(($2 * 256))

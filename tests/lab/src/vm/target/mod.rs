@@ -1,6 +1,7 @@
 //! Targets with persistent reservations. Each has a data disk (LUN 0) and a quorum disk (LUN 1), or both on one
 //! LUN.
 
+mod backing;
 mod in_vm;
 mod istgt;
 mod lio;
@@ -24,6 +25,7 @@ use super::node::Node;
 use super::qemu::Accelerator;
 use crate::config::Config;
 use crate::disk_file::DiskFile;
+pub use backing::Backing;
 pub use lio::Lio;
 
 const IQN_BASE: &str = "iqn.2016-01.test.quorate";
@@ -233,6 +235,19 @@ impl Target {
             Server::Vm(machine) if self.kind == Kind::Lio => Ok(Lio(machine)),
             _ => bail!("only LIO can be controlled in this way, not {}", self.kind),
         }
+    }
+
+    /// The disk behind the data LUN, if the target runs in a VM.
+    pub fn backing(&self) -> Result<Backing<'_>> {
+        match &self.server {
+            Server::Vm(machine) => Ok(Backing(machine)),
+            Server::Process(_) => bail!("the disk of {} cannot be slowed down", self.kind),
+        }
+    }
+
+    /// The portal of [`Lio::add_portal_group`].
+    pub fn second_portal(&self) -> String {
+        self.portal.replace("127.0.0.1", in_vm::SECOND_ADDRESS)
     }
 
     /// Fails if the target has exited.

@@ -15,7 +15,8 @@ use crate::vm::qemu::Vm;
 /// Reservations came with Linux 6.13.
 const SUITE: &str = "trixie-backports";
 
-/// Runs before a guest's init. The kernel passes `port` and `hosts` on from its command line.
+/// Runs before a guest's init. The kernel passes `port` and `hosts` on from its command line. /etc/connect may set
+/// `more` to further options.
 const CONNECT: &str = r#"#!/bin/busybox sh
 /bin/busybox --install -s /bin
 mount -t proc proc /proc; mount -t sysfs sysfs /sys; mount -t devtmpfs devtmpfs /dev
@@ -26,11 +27,12 @@ for module in /lib/quorate/modules/*.ko; do
 done
 card=$(ls /sys/bus/pci/devices/0000:00:10.0/virtio*/net)
 ip link set $card up; ip addr add 10.0.2.15/24 dev $card
+[ ! -e /etc/connect ] || . /etc/connect
 count=0
 for host in ${hosts//,/ }; do
     id=$(printf 00000000-0000-4000-8000-%012d $host)
     target=transport=tcp,traddr=10.0.2.2,trsvcid=$port,nqn=nqn.2016-01.test.quorate
-    echo $target,hostnqn=nqn.2016-01.test:$host,hostid=$id,reconnect_delay=1 > /dev/nvme-fabrics
+    echo $target,hostnqn=nqn.2016-01.test:$host,hostid=$id,reconnect_delay=1$more > /dev/nvme-fabrics
     until [ -b /dev/nvme${count}n1 ]; do usleep 10000; done
     count=$((count + 1))
 done

@@ -182,8 +182,13 @@ pub fn gone_on(
 /// Clears the faults. All failed nodes must reset if necessary, boot, join, mount and resume work, and no other node
 /// may have been reset.
 pub fn rise(story: &mut Story, stage: &Stage<'_>, fallen: &Fallen) -> Result<()> {
-    let (watch, Fallen { console, before, .. }) = (stage.watch, fallen);
-    let gone = fallen.gone();
+    reboot(story, stage, fallen)?;
+    work_again(story, stage, fallen)
+}
+
+/// The first half of `rise`.
+pub fn reboot(story: &mut Story, stage: &Stage<'_>, fallen: &Fallen) -> Result<()> {
+    let (watch, console) = (stage.watch, &fallen.console);
     for &(id, fault) in &fallen.struck {
         fault.mend(stage, id, console)?;
     }
@@ -202,6 +207,13 @@ pub fn rise(story: &mut Story, stage: &Stage<'_>, fallen: &Fallen) -> Result<()>
             (Fault::Kill | Fault::Reset, _) => story.saw(format_args!("node {id} boots")),
         }
     }
+    Ok(())
+}
+
+/// The second half.
+pub fn work_again(story: &mut Story, stage: &Stage<'_>, fallen: &Fallen) -> Result<()> {
+    let (watch, Fallen { console, before, .. }) = (stage.watch, fallen);
+    let gone = fallen.gone();
     let now = watch.together(&watch.ids())?;
     for (id, incarnation) in before {
         let back = gone.contains(id);

@@ -6,6 +6,7 @@ mod bench;
 mod by_hand;
 mod console;
 mod faults;
+mod fences;
 mod form;
 mod fsck;
 mod last_man;
@@ -22,6 +23,7 @@ use quorate_lab::config::Config;
 use quorate_lab::machines::Machines;
 use quorate_lab::story::Story;
 use quorate_lab::vm::lab::{Lab, LabOptions};
+use quorate_lab::vm::open_iscsi;
 use quorate_lab::watch::Watch;
 use xtask::image::extras::{self, Extras};
 use xtask::process;
@@ -45,7 +47,7 @@ struct Trial {
     run: fn(&mut Story, &Stage<'_>) -> Result<()>,
 }
 
-const TRIALS: [Trial; 20] = [
+const TRIALS: [Trial; 21] = [
     Trial { name: "form", what: "files written by one node are immediately visible to all others", run: form::run },
     Trial { name: "outside", what: "the volume of the file system grows beyond the data disk", run: outside::run },
     Trial { name: "pause", what: "the holder of the reservation is paused while it writes", run: faults::pause },
@@ -72,6 +74,7 @@ const TRIALS: [Trial; 20] = [
         run: last_man::blackout,
     },
     Trial { name: "bench", what: "the time from a pause to the replayed journal, ten times", run: bench::run },
+    Trial { name: "fences", what: "one node after the other fails and reboots, --rounds times", run: fences::run },
     Trial { name: "workload", what: "random faults for --minutes", run: workload::run },
     // Must be the last trial: afterwards the cluster runs a configuration with a different key, which no image has.
     Trial { name: "config", what: "the configuration changes while all nodes are working", run: reconfigure::run },
@@ -98,7 +101,8 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
 
 /// Runs trials with a file system directly on the data disk.
 fn on_disk(run: &Run, story: &mut Story, nodes: u8, trials: &[&Trial]) -> Result<()> {
-    let (config, given_up) = run.target.suit(Config::as_shipped("gfs2")?.first_nodes(nodes));
+    let (mut config, given_up) = run.target.suit(Config::as_shipped("gfs2")?.first_nodes(nodes));
+    config.cluster.fencing.evidence = run.open_iscsi;
     given_up.iter().for_each(|what| println!("with {what}"));
     let cluster = config.cluster()?;
     let mut lab = prepare(run, nodes, config, Extras::default().with_device_mapper()?)?;
@@ -146,7 +150,9 @@ fn play(story: &mut Story, stage: &Stage<'_>, made: &str, trials: &[&Trial]) -> 
 /// A lab in which everything but the nodes is running.
 fn prepare(run: &Run, nodes: u8, config: Config, extras: Extras) -> Result<Lab> {
     let options = run.options(nodes, Some(config.clone()));
-    let lab = Lab::prepare(&LabOptions { extras, data_bytes: DATA_BYTES, ..options })?;
+    let own_initiator = run.open_iscsi;
+    let extras = if own_initiator { open_iscsi::add_to(extras, "")? } else { extras };
+    let lab = Lab::prepare(&LabOptions { extras, own_initiator, data_bytes: DATA_BYTES, ..options })?;
     eprintln!("{}", lab.format_qdisk(&config)?);
     Ok(lab)
 }

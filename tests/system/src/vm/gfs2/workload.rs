@@ -49,7 +49,8 @@ pub fn run(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     Ok(())
 }
 
-fn verify(story: &mut Story, stage: &Stage<'_>, fallen: &[Fallen]) -> Result<u64> {
+/// Reads all records on every node, and returns their number.
+pub fn verify(story: &mut Story, stage: &Stage<'_>, fallen: &[Fallen]) -> Result<u64> {
     let report = stage.verify(story, &stage.ids())?;
     fallen.iter().try_for_each(|round| round.check(&report))?;
     stage.work(&stage.ids())?;

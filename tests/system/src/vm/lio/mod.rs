@@ -1,7 +1,9 @@
 //! Faults that are particular to LIO, each with three nodes.
 
+pub mod evidence;
 pub mod queued;
 pub mod restart;
+mod victim;
 
 use anyhow::{Result, ensure};
 use quorate::config::{TIMING, Timing};

@@ -7,18 +7,15 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use quorate::config::Workload;
-use quorate_guest::line::Command;
 use quorate_lab::machines::BOOT_WITHIN;
-use quorate_lab::machines::Machines;
 use quorate_lab::story::Story;
 use quorate_lab::vm::lab::{Lab, LabOptions};
 use quorate_lab::vm::relay::Path;
 use quorate_lab::wait;
-use quorate_lab::watch::{Marks, TOGETHER_WITHIN, Watch};
-use xtask::image::extras::Extras;
+use quorate_lab::watch::Watch;
 
-use super::{DISKS, NODES, set_paths};
+use super::victim::{self, ACTIVE_WITHIN, Landings, QUEUE_WITHIN, Role, is_active};
+use super::{DISKS, set_paths};
 use crate::vm::qdisk::calm;
 use crate::vm::run::Run;
 
@@ -33,13 +30,6 @@ pub enum Death {
     InStall,
     /// As `AtPreempt`, on a LIO that the agents do not recognize. They send it an abort, which ends nothing.
     Disguised,
-}
-
-/// The victim's part in the reservation.
-#[derive(Clone, Copy, PartialEq)]
-pub enum Role {
-    Holder,
-    Member,
 }
 
 /// The trials, by their names for `--only`.
@@ -58,26 +48,6 @@ const STALL: Duration = Duration::from_secs(15);
 
 /// Half of the commands that LIO accepts from a session, so that the victim's agent still reaches the disk.
 const WRITES_MAX: u8 = 32;
-/// The timeout for the activation. It is longer than LIO waits for a silent initiator, 45 s, and a reboot after that.
-const ACTIVE_WITHIN: Duration = Duration::from_secs(180);
-/// The timeout for the queue to fill or to empty, on a busy host.
-const QUEUE_WITHIN: Duration = Duration::from_secs(90);
-/// Part of the status of a coordinator that waits for `admit`.
-const KEPT_OUT: &str = "failed repeatedly";
-const SECTOR_BYTES: usize = 512;
-/// The number of sectors that each writer may fill.
-const SECTORS: usize = 256;
-/// Starts `$1` writers. Each has one write in flight, and fills its own `$2` sectors with zeros, one after the other.
-const WRITERS: &str = r#"#!/bin/busybox sh
-# The names of the disks depend on the order in which they were found.
-cd /sys/class/scsi_device/*:0:0:0/device/block/sd* || exit
-disk=/dev/${PWD##*/}
-for writer in $(/bin/busybox seq 0 $(($1 - 1))); do
-    /bin/busybox dd if=/dev/zero of=$disk bs=512 count=$2 seek=$((writer * $2)) oflag=direct conv=notrunc &
-done
-wait
-"#;
-
 /// The results of a round. Times count from the first fault.
 struct Figures {
     /// The writes that LIO had passed to its backing disk just before the fault.
@@ -123,8 +93,7 @@ impl Figures {
 /// Runs the rounds of each chosen trial, and prints a table of them. It goes on after a round with bad figures.
 pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     ensure!((1..=WRITES_MAX).contains(&run.writes), "--writes must be 1 to {WRITES_MAX}");
-    let config = super::config(run)?.with_workload(Workload::Program("/bin/guest\0/dev/ttyS1".try_into()?));
-    let extras = Extras::default().with_program("bin/busybox", "/bin/busybox".as_ref()).with_script("writers", WRITERS);
+    let (config, extras) = victim::equip(super::config(run)?)?;
     let mut rounds = Vec::new();
     let done = run.watch(
         config,
@@ -159,15 +128,14 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
 }
 
 fn round(story: &Story, watch: &Watch<'_>, (death, role): (Death, Role), writes: u8) -> Result<Figures> {
-    let (lab, lio) = (watch.lab, watch.lab.lio()?);
-    watch.together(&watch.ids())?;
-    let (holder, coordinator) = (watch.holder()?, watch.coordinator(1)?);
-    let victim = if role == Role::Holder { holder } else { watch.but(&[holder, coordinator])[0] };
+    let (lab, disk) = (watch.lab, watch.lab.backing()?);
+    let victim = role.choose(story, watch)?;
     let others = watch.but(&[victim]);
-    story.saw(format_args!("node {holder} holds the reservation; node {coordinator} is the coordinator"));
 
     let mut landings = Landings::prepare(lab, writes)?;
-    let queued = fill_queue(lab, victim, writes, death)?;
+    let queued = victim::fill_queue(lab, victim, writes, || {
+        if death == Death::InStall { disk.stall() } else { disk.limit_writes(1) }
+    })?;
     story.saw(format_args!("{queued} writes of node {victim} are queued in LIO"));
     let (marks, sessions_before) = (watch.marks(), sessions(lab, &others)?);
     landings.poll()?;
@@ -183,7 +151,7 @@ fn round(story: &Story, watch: &Watch<'_>, (death, role): (Death, Role), writes:
     story.did(format_args!("silenced its connections to both disks, and stopped its host process"));
 
     let mut stall_ends = (death == Death::InStall).then_some(since + STALL);
-    let mut end_stall = || stall_ends.take_if(|end| Instant::now() > *end).map_or(Ok(()), |_| lio.limit_writes(0));
+    let mut end_stall = || stall_ends.take_if(|end| Instant::now() > *end).map_or(Ok(()), |_| disk.limit_writes(0));
     let active = wait::until("an active view without the victim", ACTIVE_WITHIN, || {
         end_stall()?;
         // In this order, a write that is found together with the activation counts as late.
@@ -193,11 +161,11 @@ fn round(story: &Story, watch: &Watch<'_>, (death, role): (Death, Role), writes:
     })?;
     wait::until("LIO's queue to empty", QUEUE_WITHIN, || {
         end_stall()?;
-        let empty = lio.queued_writes()? == 0;
+        let empty = disk.queued_writes()? == 0;
         landings.poll()?;
         Ok(empty.then_some(()))
     })?;
-    lio.limit_writes(0)?;
+    disk.limit_writes(0)?;
     // The victim stays silent until the PREEMPT has ended. Closing its connection would help an abort that hangs.
     let (sender, preempt) = wait::until("the PREEMPT to end", ACTIVE_WITHIN, || {
         let (sender, preempt) = lab.first_preempt(since)?.context("the view was activated without a PREEMPT")?;
@@ -215,7 +183,7 @@ fn round(story: &Story, watch: &Watch<'_>, (death, role): (Death, Role), writes:
         preempt: preempt.sent - since,
         answer: preempt.answered.map(|answered| answered - preempt.sent),
         after_key: landings.after(preempt.sent),
-        last_write: landings.times.last().and_then(|last| last.checked_duration_since(since)),
+        last_write: landings.last().and_then(|last| last.checked_duration_since(since)),
         activation: active - since,
         late: landings.after(active),
         resets: others.iter().filter(|id| watch.check_no_reset_except(&watch.but(&[**id]), &marks).is_err()).count(),
@@ -223,76 +191,19 @@ fn round(story: &Story, watch: &Watch<'_>, (death, role): (Death, Role), writes:
     })
 }
 
-/// Slows the backing disk down, and starts the victim's writers. Returns the number of writes that are queued then.
-fn fill_queue(lab: &Lab, victim: u8, writes: u8, death: Death) -> Result<usize> {
-    let (lio, line) = (lab.lio()?, lab.node(victim)?.line()?);
-    // The guest tool starts a moment after the gate has opened, and misses what is sent before.
-    wait::until("the guest tool", BOOT_WITHIN, || Ok(line.ask(&Command::Hello, Duration::from_secs(2)).ok()))?;
-    // When reads are slow, the target's kernel would let only a few writes at a time into the queue.
-    lio.shell("echo 0 >/sys/block/$(basename $(disk_with data))/queue/wbt_lat_usec")?;
-    if death == Death::InStall { lio.stall() } else { lio.limit_writes(1) }?;
-    line.send(&Command::Run { program: "/writers".into(), arguments: vec![writes.to_string(), SECTORS.to_string()] })?;
-    wait::until(&format!("{writes} writes in LIO's queue"), QUEUE_WITHIN, || {
-        Ok(Some(lio.queued_writes()?).filter(|queued| *queued >= writes.into()))
-    })
-}
-
 /// Switches the victim off and on, and waits until all nodes are members.
 fn bring_back(story: &Story, watch: &Watch<'_>, victim: u8) -> Result<()> {
-    let (lab, other) = (watch.lab, watch.but(&[victim])[0]);
+    let lab = watch.lab;
     lab.node(victim)?.kill();
     set_paths(lab, &[victim], Path::Cut)?;
     calm(watch)?;
     lab.node(victim)?.boot()?;
     story.did(format_args!("switched node {victim} off and on"));
-    // After a few rounds the coordinator keeps the victim out for minutes.
-    let admit = || -> Result<bool> {
-        let coordinator = watch.coordinator(other)?;
-        if watch.answer(coordinator, "status -v")?.contains(KEPT_OUT) {
-            watch.answer(coordinator, &format!("admit {victim}\nyes"))?;
-        }
-        Ok(watch.status(coordinator)?.nodes == u32::from(NODES))
-    };
-    // A node that is booting does not answer.
-    wait::until(&format!("node {victim} to join"), TOGETHER_WITHIN, || Ok(admit().unwrap_or(false).then_some(())))?;
+    watch.readmit(victim)?;
     watch.together(&watch.ids()).map(drop)
-}
-
-/// Whether a node has reported an active view without the victim.
-fn is_active(watch: &Watch<'_>, victim: u8, marks: &Marks) -> Result<bool> {
-    let victim = watch.names(&[victim]);
-    Ok(watch.activations(marks)?.iter().any(|(_, names)| names.split(", ").all(|name| name != victim)))
 }
 
 /// The number of sessions that these nodes have had with both disks.
 fn sessions(lab: &Lab, nodes: &[u8]) -> Result<u32> {
     nodes.iter().flat_map(|node| DISKS.map(|disk| lab.sessions(*node, disk))).sum()
-}
-
-/// Watches the victim's writes land in the file behind the data disk.
-struct Landings<'a> {
-    lab: &'a Lab,
-    region: Vec<u8>,
-    /// When each write was first seen there.
-    times: Vec<Instant>,
-}
-
-impl<'a> Landings<'a> {
-    /// Fills the sectors of this many writers with ones.
-    fn prepare(lab: &'a Lab, writers: u8) -> Result<Self> {
-        let region = vec![0xff; usize::from(writers) * SECTORS * SECTOR_BYTES];
-        lab.data_file().write(&region)?;
-        Ok(Self { lab, region, times: Vec::new() })
-    }
-
-    fn poll(&mut self) -> Result<()> {
-        self.lab.data_file().read_at(&mut self.region, 0)?;
-        let written = self.region.iter().step_by(SECTOR_BYTES).filter(|byte| **byte == 0).count();
-        self.times.resize(written, Instant::now());
-        Ok(())
-    }
-
-    fn after(&self, time: Instant) -> usize {
-        self.times.iter().filter(|landed| **landed >= time).count()
-    }
 }

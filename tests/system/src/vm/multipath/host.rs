@@ -11,11 +11,11 @@ use quorate_lab::vm::node::{Guest, Node};
 use quorate_lab::vm::qemu::Vm;
 use quorate_lab::vm::relay::{self, Relay};
 use quorate_lab::vm::target::{Place, Target};
-use quorate_lab::vm::{console, toolbox};
+use quorate_lab::vm::{console, open_iscsi, toolbox};
 use quorate_lab::wait;
 use quorate_lab::watch::RESETS;
+use xtask::build;
 use xtask::image::extras::Extras;
-use xtask::{apt, build, paths};
 
 /// A working path. Its delay keeps the writers from using all of the host's processors.
 pub const WORKS: relay::Path = relay::Path::Slow(Duration::from_millis(25));
@@ -23,38 +23,18 @@ pub const WORKS: relay::Path = relay::Path::Slow(Duration::from_millis(25));
 pub const REFUSED: &str = "workload: write refused";
 const WITHIN: Duration = Duration::from_secs(180);
 
-const PACKAGES: &str = "udev open-iscsi multipath-tools kpartx dmsetup libdevmapper1.02.1 libaio1 liburcu8 \
-                        libopeniscsiusr libisns0 libkmod2";
-const PROGRAMS: &str = "bin/udevadm lib/udev/scsi_id sbin/iscsid sbin/iscsiadm sbin/dmsetup sbin/kpartx sbin/multipath \
-                        sbin/multipathd lib/multipath/libchecktur.so lib/multipath/libprioconst.so \
-                        lib/multipath/libprioalua.so lib/multipath/libpriosysfs.so";
-const RULES: &str = "55-dm 56-dm-mpath 60-kpartx 60-multipath 60-persistent-storage 68-del-part-nodes 95-dm-notify";
-const OURS: [&str; 2] = ["usr/lib/udev/rules.d/62-quorate-paths.rules", "etc/multipath/conf.d/quorate.conf"];
-const MODULES: [&str; 5] = ["crc32c_generic", "iscsi_tcp", "scsi_dh_alua", "dm_multipath", "dm_round_robin"];
-/// The C library loads it to cancel a thread.
-const UNWINDER: &str = "lib/x86_64-linux-gnu/libgcc_s.so.1";
-
 /// Writes the initramfs of the guests, with these configurations in /etc/quorate.
 pub fn image(place: &Place<'_>, target: &Target, configs: &[(&str, Config)]) -> Result<PathBuf> {
-    let tree = apt::unpack("multipath-tools", &PACKAGES.split_whitespace().collect::<Vec<_>>())?;
     let initrd = place.run.file("node.cpio");
-    let mut extras = Extras::default()
-        .with_programs_of(&tree, &PROGRAMS.split_whitespace().collect::<Vec<_>>())?
-        .with_program(UNWINDER, &Path::new("/").join(UNWINDER))
-        .with_program("bin/quorate", &build::binary()?);
+    let extras = open_iscsi::add_multipath_to(open_iscsi::add_to(Extras::default(), "")?)?;
+    let mut extras = extras.with_program("bin/quorate", &build::binary()?);
     for (name, config) in configs {
         fs::write(place.run.file(name), config.blob()?)?;
         extras = extras.with_file(&format!("etc/quorate/{name}"), 0o600, &place.run.file(name));
     }
     extras = configs[0].1.add_needs_to(extras)?;
-    for rule in RULES.split_whitespace().map(|name| format!("lib/udev/rules.d/{name}.rules")) {
-        extras = extras.with_file(&format!("usr/{rule}"), 0o644, &tree.join(rule));
-    }
-    for file in OURS {
-        extras = extras.with_file(file, 0o644, &paths::workspace().join("dist/debian/root").join(file));
-    }
     let setup = format!("target={} data_lun={}\n{}", target.iqn, target.luns[0].number, include_str!("setup.sh"));
-    toolbox::initramfs_with(&extras, place.board, place.kernel, &MODULES, &setup, &initrd)?;
+    toolbox::initramfs_with(&extras, place.board, place.kernel, &[], &setup, &initrd)?;
     Ok(initrd)
 }
 

@@ -15,19 +15,6 @@ echo "InitiatorName=iqn.2016-01.test.quorate:node$node" > /etc/iscsi/initiatorna
 printf 'node.conn[0].timeo.noop_out_%s = 0\n' interval timeout > /etc/iscsi/iscsid.conf
 # A login through a cut path waits this long before the next attempt.
 echo 'node.conn[0].timeo.login_timeout = 4' >> /etc/iscsi/iscsid.conf
-# Writes alternate between the paths, so an unregistered one shows at once.
-cat > /etc/multipath.conf <<END
-defaults {
-    find_multipaths no
-    polling_interval 2
-    fast_io_fail_tmo 2
-}
-overrides {
-    path_grouping_policy multibus
-    path_selector "round-robin 0"
-    no_path_retry queue
-}
-END
 ln -s /bin/udevadm /sbin/systemd-udevd
 {
     systemd-udevd --daemon --resolve-names=never
