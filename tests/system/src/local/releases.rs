@@ -22,6 +22,8 @@ use crate::released::{self, COMMIT};
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// The parameter of a resource that no node has installed.
 const PASSWORD: &str = "correct-horse";
+/// It goes into the table `[fencing]`.
+const EVIDENCE: &str = "evidence = true\n";
 const OPTIONAL: &str = "[[service.resource]]\nkind = 'unit'\nunit = 'exporter.service'\noptional = true\n";
 
 /// Plays the acceptance run twice with agents of the last release, so that an old agent has each role once.
@@ -50,9 +52,10 @@ fn mixed(old: &Path, old_ids: &[u8], options: &Options<'_>) -> Result<()> {
 /// A file as the last release knows it, with `more` at the end of its service. Its keys are public.
 fn file(more: &str) -> String {
     let node = |id| format!("[[node]]\nid = {id}\nname = 'my-vm{id}'\naddresses = ['127.0.0.1:{}']\n", 17_400 + 2 * id);
+    let (fencing, more) = if more == EVIDENCE { (more, "") } else { ("", more) };
     format!(
-        "[cluster]\nname = 'upgrade'\nkey = '{}'\n[fencing]\ntrust_abort = true\n[[data]]\ndevice = 'data.img'\n\
-         [qdisk]\ndevice = 'qdisk.img'\nlabel = 'q'\nsigning_key = '{}'\n{}\
+        "[cluster]\nname = 'upgrade'\nkey = '{}'\n[fencing]\ntrust_abort = true\n{fencing}\
+         [[data]]\ndevice = 'data.img'\n[qdisk]\ndevice = 'qdisk.img'\nlabel = 'q'\nsigning_key = '{}'\n{}\
          [[service]]\nname = 'db'\n[[service.resource]]\nkind = 'agent'\nagent = 'lab:absent'\n\
          parameters = ['password={PASSWORD}']\n{more}",
         "ab".repeat(32),
@@ -69,6 +72,8 @@ fn upgrade(stage: &mut Stage, old: &Path) -> Result<()> {
     replace_agent(stage, 1, &[1, 2])?;
     let refusal = apply(stage, OPTIONAL, &[]).err().map_or_default(|why| format!("{why:#}"));
     ensure!(refusal.contains("`optional`") && refusal.contains("my-vm2"), "a new setting was answered: {refusal}");
+    let refusal = apply(stage, EVIDENCE, &[]).err().map_or_default(|why| format!("{why:#}"));
+    ensure!(refusal.contains("evidence") && refusal.contains("my-vm2"), "evidence was answered: {refusal}");
     apply(stage, "[locks]\nmax = 2048\n", &["--is-off", "my-vm3"])?;
     ensure!(disk_has_password(stage)?, "a change beside an old agent has left format 2");
 
@@ -88,6 +93,12 @@ fn upgrade(stage: &mut Stage, old: &Path) -> Result<()> {
     replace_agent(stage, 3, &[1, 2, 3])?;
     ensure!(fs::read(&image)?[4] == 2, "node 3 has not booted with its old configuration");
     ensure!(stage.quorate(3, &["config", "show", "--running"])?.contains("format = 3"), "node 3 has not caught up");
+    for (more, is_on) in [(EVIDENCE, true), ("", false)] {
+        apply(stage, more, &[])?;
+        stage.step(&format!("fencing.evidence is {is_on}"), &[1, 2, 3], 5)?;
+        let running = stage.quorate(3, &["config", "show", "--running"])?;
+        ensure!(running.contains("evidence = true") == is_on, "node 3 runs with\n{running}");
+    }
     Ok(())
 }
 
