@@ -265,9 +265,9 @@ pub(super) fn e5_login_without_an_answer_ends_with_an_alarm() {
 pub(super) fn e6_name_with_capitals_does_not_register() {
     let options = on_lio(3);
     let mut world = World::new(Options { logins: Logins { capitals: Some(2), ..options.logins }, ..options });
-    let refusal = |world: &World| world.status_of(node(3))?.disks[0].refused;
-    reach(&mut world, "the refusal", |world| refusal(world) == Some(TargetRefusal::Capitals));
     reach(&mut world, "the others work", |world| world.gate_open(node(1)) && world.gate_open(node(2)));
+    world.run_to(world.now() + 10 * S);
+    assert_eq!(world.status_of(node(3)).unwrap().disks[0].refused, Some(TargetRefusal::Capitals));
     assert!(!world.gate_open(node(3)) && world.keys(0).len() == 2);
     check_recovery(world);
 }
