@@ -62,7 +62,11 @@ fn end(device: &Path, key: PrKey, timeout_ms: u32) -> Result<(), String> {
     let (room, mut listed) = (&mut [0; FULL_STATUS_BYTES_MAX], None);
     let disk = SgDisk::open(device).map_err(|error| error.to_string())?;
     disk.full_status(room, timeout_ms).map_err(|_| words(Gap::NotListed))?;
-    listed_in(room, key, |session| Ok(listed = Some(session))).map_err(words)?;
+    let keep = |session| {
+        listed = Some(session);
+        Ok(())
+    };
+    listed_in(room, key, keep).map_err(words)?;
     let session = listed.ok_or(words(Gap::NotListed))?;
     let path = login::path_to(&session, iscsi::paths_of(device)).ok_or(words(Gap::NoPortal))?;
     let connection = Connection::open(path.session).ok_or(words(Gap::Unreachable))?;
