@@ -144,7 +144,22 @@ pub fn first_cluster(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
     story.step("the paused node resumes, resets itself, and mounts again", |story| {
         admin.expect_boot(3)?.resume()?;
         admin.share_storage(story, &THREE)
-    })
+    })?;
+    story.step("setup has turned evidence on if the machines use open-iscsi", |story| evidence(story, admin))
+}
+
+fn evidence(story: &Story, admin: &mut Admin<'_>) -> Result<()> {
+    let has_sessions = admin.check(1, "ls /sys/class/iscsi_session; true")?.contains("session1");
+    let fences = admin.check(1, "quorate fences; ssh node2 quorate fences")?;
+    story.saw(&fences);
+    let fences = fences.split_whitespace().collect::<Vec<_>>().join(" ");
+    ensure!(fences.contains("ended on evidence") == has_sessions, "the fence has ended in the wrong way");
+    for word in ["off", "on"] {
+        story.saw(admin.check(1, &format!("quorate cluster evidence {word} --yes"))?);
+        let status = admin.check(2, "quorate status")?;
+        ensure!(status.contains("ends on evidence") == (has_sessions && word == "on"), "after `{word}`:\n{status}");
+    }
+    Ok(())
 }
 
 /// Follows docs/guide/services.md, until the page is back after a power loss.
