@@ -154,6 +154,7 @@ fn evidence(story: &Story, admin: &mut Admin<'_>) -> Result<()> {
     story.saw(&fences);
     let fences = fences.split_whitespace().collect::<Vec<_>>().join(" ");
     ensure!(fences.contains("ended on evidence") == has_sessions, "the fence has ended in the wrong way");
+    shorten_initramfs_updates(admin)?;
     for word in ["off", "on"] {
         story.saw(admin.check(1, &format!("quorate cluster evidence {word} --yes"))?);
         let status = admin.check(2, "quorate status")?;
