@@ -3,9 +3,12 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use quorate_lab::vm::lab::Lab;
+use quorate_lab::vm::lab::{Lab, Which};
+use quorate_lab::vm::node::Node;
+use quorate_lab::vm::relay::Path;
 use serde_json::json;
 
+use super::stack::Load;
 use crate::vm::transcript;
 
 /// A little less than the pause that all stacks are to tolerate.
@@ -20,15 +23,18 @@ pub enum Fault {
     PowerLoss,
     Cable,
     ColdStart,
+    /// The path to the target goes silent.
+    Storage,
 }
 
-const FAULTS: [(&str, Fault); 6] = [
+const FAULTS: [(&str, Fault); 7] = [
     ("stutter", Fault::Stutter),
     ("move", Fault::Move),
     ("pause", Fault::Pause),
     ("power-loss", Fault::PowerLoss),
     ("cable", Fault::Cable),
     ("cold-start", Fault::ColdStart),
+    ("storage", Fault::Storage),
 ];
 
 /// The faults with these names, or all if there is no name.
@@ -43,7 +49,16 @@ pub fn choose(names: &[String]) -> Result<Vec<(&'static str, Fault)>> {
 impl Fault {
     /// Whether the node that it hits is to be fenced.
     pub fn has_victim(self) -> bool {
-        matches!(self, Fault::Pause | Fault::PowerLoss | Fault::Cable)
+        matches!(self, Fault::Pause | Fault::PowerLoss | Fault::Cable | Fault::Storage)
+    }
+
+    /// Whether the race plays it under this load.
+    pub fn suits(self, load: Load) -> bool {
+        match self {
+            Fault::PowerLoss => true,
+            Fault::Storage => load == Load::Gfs2,
+            _ => load == Load::Web,
+        }
     }
 
     /// Returns the time at which the fault began. A move returns when the old owner has stopped.
@@ -62,8 +77,11 @@ impl Fault {
             Fault::PowerLoss => node.kill(),
             Fault::Cable => {
                 node.set_link(false)?;
-                // A victim that booted after its reset would take the host's processors from the takeover.
-                node.qmp("set-action", json!({"reboot": "shutdown", "shutdown": "pause"}))?;
+                keep_down(node)?;
+            }
+            Fault::Storage => {
+                lab.set_path(&[id], Which::Data, Path::Hang)?;
+                keep_down(node)?;
             }
             Fault::ColdStart => {
                 lab.nodes().for_each(|(_, node)| node.kill());
@@ -79,6 +97,14 @@ impl Fault {
             return Ok(());
         }
         lab.node(id)?.kill();
+        // Nothing that the path has held may reach the target.
+        lab.set_path(&[id], Which::Data, Path::Cut)?;
+        lab.set_path(&[id], Which::Data, Path::Good)?;
         lab.node(id)?.boot()
     }
+}
+
+/// A victim that booted after its reset would take the host's processors from the takeover.
+fn keep_down(node: &Node) -> Result<()> {
+    node.qmp("set-action", json!({"reboot": "shutdown", "shutdown": "pause"})).map(drop)
 }

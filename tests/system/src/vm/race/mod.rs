@@ -36,9 +36,12 @@ pub const TRIALS: [(&str, (Stack, Load)); 5] = [
 
 /// Runs the selected trials. The last table has min / median / max of each fault.
 pub fn run(run: &Run, story: &mut Story) -> Result<()> {
-    let faults = faults::choose(&run.faults)?;
-    let has_fault = |load| load == Load::Web || faults.iter().any(|(_, fault)| *fault == Fault::PowerLoss);
-    for (name, (stack, load)) in TRIALS.into_iter().filter(|(name, (_, load))| run.wants(name) && has_fault(*load)) {
+    for (name, (stack, load)) in TRIALS {
+        let mut faults = faults::choose(&run.faults)?;
+        faults.retain(|(_, fault)| fault.suits(load));
+        if !run.wants(name) || faults.is_empty() {
+            continue;
+        }
         story.trial(name, |story| {
             let mut lab = story.step(&format!("{name}: install Debian"), |_| stack.boot(run, load))?;
             let at = |host, port| SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, host), port);
@@ -50,7 +53,7 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
                 race.settle()?;
                 match load {
                     Load::Web => race.web(story, &faults, &Client::of_page(page)),
-                    Load::Gfs2 => race.gfs2(story, &Ledger::start(ledgers, ASK_EVERY, WRITE_WITHIN)),
+                    Load::Gfs2 => race.gfs2(story, &faults, &Ledger::start(ledgers, ASK_EVERY, WRITE_WITHIN)),
                 }
             });
             run.finish(&mut lab, done)
@@ -107,29 +110,37 @@ impl Race<'_> {
         Ok(())
     }
 
-    /// All nodes append to one file. The time from the power loss of one until both others write again.
-    fn gfs2(&self, story: &mut Story, ledger: &Ledger) -> Result<()> {
-        let start_writers = || {
-            transcript::wait_on(self.lab, NODES.into_iter(), "mountpoint -q /storage && systemctl start ledger")?;
-            ledger.clients.iter().try_for_each(Client::wait_answer)
-        };
-        self.measure(story, "power-loss", |story, round| {
-            let (fault, victim) = (Fault::PowerLoss, self.victim(story, round, NODES[round % 3])?);
-            start_writers()?;
-            let (since, survivors) = (self.inject(round, fault, victim)?, survivors(fault, victim));
-            // A survivor may write on for a moment, with locks that it has already.
-            transcript::wait_on(self.lab, survivors[..1].iter().copied(), "race has_replayed")?;
-            let mut back = since;
-            for client in survivors.iter().map(|id| &ledger.clients[usize::from(*id) - 1]) {
-                client.wait_answer()?;
-                back = back.max(client.longest_silence(since).end);
+    /// All nodes append to one file. The time from the fault of one until both others write again.
+    fn gfs2(&self, story: &mut Story, faults: &[(&str, Fault)], ledger: &Ledger) -> Result<()> {
+        for &(what, fault) in faults {
+            if fault == Fault::Storage {
+                self.ask(&[1], "race watch_storage")?;
             }
-            // The writers would leave the victim no processor for its boot.
-            self.ask(&survivors, "systemctl stop ledger")?;
-            self.conclude(story, fault, victim).map(|()| back - since)
-        })?;
-        start_writers()?;
+            self.measure(story, what, |story, round| self.gfs2_round(story, round, fault, ledger))?;
+        }
+        self.start_writers(ledger)?;
         history::Verdict::of(&ledger.answers(), &ledger.numbers()?).result()
+    }
+
+    fn start_writers(&self, ledger: &Ledger) -> Result<()> {
+        transcript::wait_on(self.lab, NODES.into_iter(), "mountpoint -q /storage && systemctl start ledger")?;
+        ledger.clients.iter().try_for_each(Client::wait_answer)
+    }
+
+    fn gfs2_round(&self, story: &Story, round: usize, fault: Fault, ledger: &Ledger) -> Result<Duration> {
+        let victim = self.victim(story, round, NODES[round % 3])?;
+        self.start_writers(ledger)?;
+        let (since, survivors) = (self.inject(round, fault, victim)?, survivors(fault, victim));
+        // A survivor may write on for a moment, with locks that it has already.
+        transcript::wait_on(self.lab, survivors[..1].iter().copied(), "race has_replayed")?;
+        let mut back = since;
+        for client in survivors.iter().map(|id| &ledger.clients[usize::from(*id) - 1]) {
+            client.wait_answer()?;
+            back = back.max(client.longest_silence(since).end);
+        }
+        // The writers would leave the victim no processor for its boot.
+        self.ask(&survivors, "systemctl stop ledger")?;
+        self.conclude(story, fault, victim).map(|()| back - since)
     }
 
     fn measure(&self, story: &mut Story, what: &str, round: impl Fn(&Story, usize) -> Result<Duration>) -> Result<()> {

@@ -1,4 +1,8 @@
-spare=$(echo /dev/disk/by-path/*-scsi-0:0:0:1)
+spare=${disk%0}1
+
+after_login() {
+	udevadm wait "$spare"
+}
 
 has_sbd() {
 	grep -q fence_sbd /root/fence.xml
@@ -37,6 +41,17 @@ start_load() {
 	for file in fence load; do
 		sed "s,@DISK@,$disk,; s,@SPARE@,$spare," /root/$file.xml | cibadmin --create --scope resources --xml-pipe
 	done
+}
+
+# A plain monitor does not touch the disk. This one reads from it, and tolerates
+# the same stall as quorate does by default.
+watch_storage() {
+	cibadmin --modify --xml-text '<primitive id="mount"><operations>
+		<op id="mount-read" name="monitor" interval="5s" timeout="30s" on-fail="fence">
+		<instance_attributes id="mount-read-parameters">
+		<nvpair id="mount-read-level" name="OCF_CHECK_LEVEL" value="10"/>
+		</instance_attributes></op></operations></primitive>'
+	crm_resource --wait
 }
 
 leader() {

@@ -1,3 +1,13 @@
+# As `quorate setup` would.
+after_login() {
+	echo "$target" >/etc/quorate/iscsi-targets
+}
+
+# The agent always does.
+watch_storage() {
+	:
+}
+
 is_ready() {
 	systemctl -q is-active multi-user.target
 	systemctl -q is-active quorate-services
@@ -5,18 +15,17 @@ is_ready() {
 }
 
 prepare() {
-	quorate wait --active
-	[ "$1" = gfs2 ] || quorate service stop web --yes
+	:
 }
 
 start_node() {
 	[ "$1" = web ] ||
 		echo "$disk /storage gfs2 noatime,_netdev,nofail,x-systemd.requires=quorate-active.target 0 0" >>/etc/fstab
-	systemctl daemon-reload
+	systemctl -q enable --now quorate
 }
 
 start_load() {
-	[ "$1" = gfs2 ] || quorate service start web
+	:
 }
 
 wait_idle() {

@@ -2,7 +2,17 @@
 # `race FUNCTION ARGUMENT...` on a node of the race. The functions of its stack follow the common ones.
 set -e
 
-disk=$(echo /dev/disk/by-path/*-scsi-0:0:0:0)
+read -r portal target </sys/class/dmi/id/product_serial
+disk=/dev/disk/by-path/ip-$portal-iscsi-$target-lun-0
+
+log_in() {
+	echo "InitiatorName=iqn.2016-01.test.quorate:$(hostname)" >/etc/iscsi/initiatorname.iscsi
+	iscsiadm -m node -T "$target" -p "$portal,1" -o new
+	iscsiadm -m node -o update -n node.startup -v automatic
+	systemctl restart iscsid open-iscsi
+	udevadm wait "$disk"
+	after_login
+}
 
 make_web() {
 	vgcreate --setautoactivation n shared "$disk"

@@ -16,16 +16,21 @@ use crate::vm::{QUICK_BOOT, Run, ledger, transcript};
 const BOARD: &str = "debian";
 const DATA_BYTES: u64 = 256 << 20;
 const PACKAGES: &str = "lvm2 apache2 procps psmisc python3 pacemaker pacemaker-cli-utils corosync resource-agents \
-                        fence-agents sg3-utils sbd dlm-controld";
+                        fence-agents sg3-utils sbd dlm-controld open-iscsi";
 const INSTALL: &str = r"
 systemctl disable apache2 pacemaker corosync dlm sbd
 printf '127.0.0.1 localhost\n10.0.0.1 node1\n10.0.0.2 node2\n10.0.0.3 node3\n' >/etc/hosts
 mkdir /storage
+rm /usr/share/initramfs-tools/hooks/iscsi
 update-initramfs -u
 ";
 /// Makes fence_scsi send a PREEMPT, as quorate does on LIO. Its PREEMPT AND ABORT can hang the target if the victim
 /// holds the reservation while commands are in progress: see docs/internals/targets.md.
 const PLAIN_PREEMPT: &str = "grep -qe '-o -A' /usr/sbin/fence_scsi && sed -i 's/-o -A/-o -P/' /usr/sbin/fence_scsi";
+/// The card that leads to the target.
+const STORAGE_NETWORK: &str = "[Match]\nName=enp0s16\n[Network]\nAddress=10.0.2.15/24\nLinkLocalAddressing=no\n";
+/// The usual way to make Pacemaker's resources wait for their disks.
+const AFTER_LOGIN: &str = "[Unit]\nWants=open-iscsi.service\nAfter=open-iscsi.service\n";
 const EXAMPLE: &str = "two-node-web";
 const THIRD_NODE: &str =
     "[[node]]\nid = 3\nname = \"node3\"\naddresses = [\"10.0.0.3/24\"]\nmac = \"52:54:00:00:00:03\"\n";
@@ -63,19 +68,22 @@ impl Stack {
         tree.add_file("usr/local/bin/race", 0o755, script)?;
         ledger::install(&tree)?;
         tree.run(QUICK_BOOT)?;
+        tree.add_file("etc/systemd/network/storage.network", 0o644, STORAGE_NETWORK)?;
+        tree.run("systemctl -q enable systemd-networkd")?;
         match self {
             Stack::Quorate => {
                 // Both stacks are started by systemd, as they must be on disks that open-iscsi attaches.
                 tree.add_file("etc/quorate/late-start", 0o644, "")?;
                 tree.run("dpkg --purge dlm-controld")?;
                 tree.add_agent(&config, &Board::for_qemu(BOARD)?)?;
+                // Its guards would refuse the making of the service's volume.
+                tree.run("systemctl -q disable quorate")?;
             }
             _ => self.add_pacemaker(&tree, load, config.cluster.timing.silence_ms())?,
         }
         let (installed, options) = (Some(tree.into_disk(&files)?), run.options(3, Some(config)));
-        let lab = Lab::start(&LabOptions { board: BOARD.into(), data_bytes: DATA_BYTES, installed, ..options })?;
-        // fence_scsi needs a machine to be the same initiator port after a boot, as it is with open-iscsi.
-        lab.keep_isids().map(|()| lab)
+        let (board, data_bytes) = (BOARD.into(), DATA_BYTES);
+        Lab::start(&LabOptions { board, data_bytes, installed, own_initiator: true, ..options })
     }
 
     /// Corosync drops a node after `token` plus `consensus`, which is 1.2 times `token`. That sum is set to our limit
@@ -104,7 +112,8 @@ impl Stack {
             tree.run(PLAIN_PREEMPT)?;
         }
         tree.run(include_str!("metadata.sh"))?;
-        tree.run("head -c 256 /dev/urandom >/etc/corosync/authkey && systemctl -q enable systemd-networkd")
+        tree.add_file("etc/systemd/system/resource-agents-deps.target.d/iscsi.conf", 0o644, AFTER_LOGIN)?;
+        tree.run("head -c 256 /dev/urandom >/etc/corosync/authkey")
     }
 }
 
@@ -112,5 +121,6 @@ impl Stack {
 fn configuration(load: Load) -> Result<Config> {
     let Source { text, .. } = Source::read(EXAMPLE)?;
     let services = text.find("[[service]]").filter(|_| load == Load::Web).map_or("", |start| &text[start..]);
-    Config::load_with_services(EXAMPLE, &format!("{THIRD_NODE}{services}"))
+    // As `quorate setup` leaves it on this storage.
+    Config::load_with_services(EXAMPLE, &format!("[fencing]\nevidence = true\n{THIRD_NODE}{services}"))
 }
