@@ -46,7 +46,7 @@ fn answer<'a>(input: &mut Input<'a>) -> ([u8; HEADER_BYTES], &'a [u8]) {
     (header, input.bytes(length.into()))
 }
 
-/// The same bytes as the answers that name a session and its portal group.
+/// Decodes the input as a reply to READ FULL STATUS, and as a Device Identification page.
 fn lists(data: &[u8]) {
     let data = data.to_vec().into_boxed_slice();
     assert_ne!(identity::target_port(&data), Some(0), "the standard reserves that number");

@@ -146,7 +146,7 @@ impl World {
         (0..self.nexuses_of(node.index(), 0).len()).for_each(|path| self.queue_write_on_path(node, path, length));
     }
 
-    /// The same for one path.
+    /// Like `queue_writes`, but only on this path.
     pub fn queue_write_on_path(&mut self, node: NodeId, path: usize, length: Micros) {
         self.plant_write(node.index(), 0, self.nexuses_of(node.index(), 0)[path], length);
     }
