@@ -61,7 +61,7 @@ const QUICK: [&str; 17] =
     ["A3", "A4", "A5", "A6", "B8", "B9", "C1", "C2", "C4", "D1", "D2", "D3", "D4", "D5", "U1", "U2", "U3"];
 
 /// Counterexamples whose models have too many states for a complete search with the rule.
-const LARGE: [&str; 5] = ["B2", "B4", "B6", "B8", "E1"];
+const LARGE: [&str; 5] = ["B2", "B4", "B6", "B8", "Q1"];
 
 impl Regression {
     /// Searches without the rule, and if `both` is set with it too.
@@ -318,7 +318,7 @@ pub fn all() -> Vec<Regression> {
             Begin::Running(3),
         ),
         entry(
-            "E1",
+            "Q1",
             "a slot is taken over after the node's own promise was counted",
             Without(Rule::OwnSlotCounts),
             Is::OneHistory,
@@ -326,7 +326,7 @@ pub fn all() -> Vec<Regression> {
             Begin::Running(3),
         ),
         entry(
-            "E2",
+            "Q2",
             "a proposal is committed on a newly formatted qdisk",
             Without(Rule::SameDisk),
             Is::OneHistory,
