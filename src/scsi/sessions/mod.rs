@@ -210,13 +210,13 @@ impl Sessions {
             Attempt::NoPortal if !entry.is_open => Gap::NoPortal,
             Attempt::NoConnection if !entry.is_open => Gap::Unreachable,
             // The classes of redirections and of the initiator's errors. LIO gives 0301h behind a login that waits.
-            Attempt::Failed(status @ ..0x0300) => Gap::Refused(status),
+            Attempt::Failed(status @ ..0x0300) if !entry.is_open => Gap::Refused(status),
             Attempt::NoPortal | Attempt::NoConnection | Attempt::Broken | Attempt::Failed(_) => {
                 entry.is_open = true;
                 return Some(Progress::Open);
             }
         };
-        // The other disks may belong to other targets.
+        // Only the first disk is given up, since the others may belong to other targets.
         let disk: DiskSet = login.disks.iter().take(1).collect();
         (entry.due, entry.is_open) = (entry.due.without(disk), false);
         self.give_up(disk, gap);

@@ -222,14 +222,15 @@ pub(super) fn e4_login_that_fails_gets_the_timer() {
     }
 }
 
-/// LIO ends the login twice while it holds the writes, and for a while its portal accepts no connection.
+/// LIO ends the login twice while it holds the writes. For a while it accepts no connection, or refuses the login.
 pub(super) fn e4_login_that_the_target_ends_stays_open() {
     let (mut world, leader, others) = all_in(on_lio(3));
     let term = led_by(&world, leader).unwrap().id.term;
     begin_fence(&mut world, leader, others[0], HELD);
     let since = world.now();
-    for (fault, length) in [(None, 10 * S), (Some(LoginFault::Unreachable), 10 * S), (Some(LoginFault::Lost), S)] {
-        world.fail_logins(fault);
+    world.run_to(world.now() + 10 * S);
+    for (fault, length) in [(LoginFault::Unreachable, 10 * S), (LoginFault::Refused, 3 * S), (LoginFault::Lost, S)] {
+        world.fail_logins(Some(fault));
         world.run_to(world.now() + length);
     }
     world.fail_logins(None);
