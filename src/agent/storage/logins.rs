@@ -12,7 +12,10 @@ use crate::config::Cluster;
 use crate::drv::disk::iscsi::{self, IscsiPath};
 use crate::drv::disk::login::{self, Connection};
 use crate::drv::os::clock;
-use crate::scsi::sessions::{Attempt, Login, Progress, Session};
+use crate::scsi::sessions::{Attempt, Login, Progress};
+
+/// The status of a login under a name for which the portal group has no ACL (RFC 7143, 11.13.5).
+const NOT_AUTHORIZED: u16 = 0x0202;
 
 struct Job {
     login: Login,
@@ -85,10 +88,6 @@ impl Logins {
     }
 }
 
-fn path_to(session: &Session, name: &str) -> Option<IscsiPath> {
-    login::path_to(session, login::paths_named(name))
-}
-
 fn run(job: &Job, is_wanted: &dyn Fn() -> bool) -> Attempt {
     // The node may have been admitted since the core has decided, if this machine was paused.
     if clock::boottime_ms() > job.not_after_ms {
@@ -96,17 +95,71 @@ fn run(job: &Job, is_wanted: &dyn Fn() -> bool) -> Attempt {
     }
     let session = &job.login.session;
     let [(first, name), others @ ..] = &job.disks[..] else { return Attempt::NoPortal };
-    let Some(path) = path_to(session, name) else { return Attempt::NoPortal };
-    // The login comes first, because a command to a dead portal would hang. One to the wrong group does no harm.
-    let Some(connection) = Connection::open(path.session) else { return Attempt::NoConnection };
-    let attempt = connection.end(session, is_wanted);
-    if !matches!(attempt, Attempt::Completed(_)) {
+    let paths = login::paths_named(name);
+    let Some(listed) = login::path_to(session, &paths) else { return Attempt::NoPortal };
+    let end = |path: &IscsiPath| match Connection::open(path.session) {
+        Some(connection) => connection.end(session, is_wanted),
+        None => Attempt::NoConnection,
+    };
+    let confirm = |path: &IscsiPath| login::leads_to(path, session);
+    if let Err(attempt) = end_in_each_group(listed, login::to_other_groups(listed, &paths), end, confirm) {
         return attempt;
     }
-    if !login::leads_to(&path, session) {
-        return Attempt::NoPortal;
-    }
-    let is_beside = |other: IscsiPath| other.session == path.session && login::leads_to(&other, session);
-    let beside = others.iter().filter(|(_, name)| path_to(session, name).is_some_and(is_beside));
+    let is_beside = |name: &str| {
+        let paths = login::paths_named(name);
+        login::path_to(session, &paths).is_some_and(|path| path.session == listed.session && confirm(path))
+    };
+    let beside = others.iter().filter(|(_, name)| is_beside(name));
     Attempt::Completed(beside.map(|(index, _)| *index).chain([*first]).collect())
+}
+
+/// Rule E3: logs in at the portal group that the target has listed, and then at the others. The list has the number
+/// that a group had when the session registered, which another group may have by now.
+fn end_in_each_group<Path: Copy>(
+    listed: Path,
+    others: Vec<Path>,
+    end: impl Fn(Path) -> Attempt,
+    confirm: impl Fn(Path) -> bool,
+) -> Result<(), Attempt> {
+    // The login comes first, because a command to a dead portal would hang. One to the wrong group does no harm.
+    match end(listed) {
+        Attempt::Completed(_) => {}
+        failed => return Err(failed),
+    }
+    if !confirm(listed) {
+        return Err(Attempt::NoPortal);
+    }
+    others.into_iter().try_for_each(|path| match end(path) {
+        // A name without access to a group has no session there.
+        Attempt::Completed(_) | Attempt::Failed(NOT_AUTHORIZED) => Ok(()),
+        failed => Err(failed),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DONE: Attempt = Attempt::Completed(DiskSet::EMPTY);
+
+    /// Each group gives its answer, and the first one is listed.
+    fn outcome(answers: &[Attempt], is_confirmed: bool) -> Result<(), Attempt> {
+        end_in_each_group(answers[0], answers[1..].to_vec(), |answer| answer, |_| is_confirmed)
+    }
+
+    #[test]
+    fn a_login_counts_only_if_the_target_confirms_the_group() {
+        assert_eq!(outcome(&[DONE], true), Ok(()));
+        assert_eq!(outcome(&[DONE], false), Err(Attempt::NoPortal));
+    }
+
+    #[test]
+    fn every_group_that_could_have_the_session_must_accept_the_login() {
+        let (no_access, wrong_secret) = (Attempt::Failed(NOT_AUTHORIZED), Attempt::Failed(0x0201));
+        assert_eq!(outcome(&[DONE, no_access, DONE], true), Ok(()));
+        assert_eq!(outcome(&[no_access, DONE], true), Err(no_access));
+        for failed in [wrong_secret, Attempt::NoConnection, Attempt::Broken] {
+            assert_eq!(outcome(&[DONE, DONE, failed], true), Err(failed));
+        }
+    }
 }

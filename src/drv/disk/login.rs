@@ -29,8 +29,17 @@ pub fn paths_named(name: &str) -> Vec<IscsiPath> {
 }
 
 /// The path that leads to the session's portal group, according to the kernel.
-pub fn path_to(session: &Session, paths: Vec<IscsiPath>) -> Option<IscsiPath> {
-    paths.into_iter().find(|path| path.target_port.is_some_and(|port| session.is_behind(port)))
+pub fn path_to<'a>(session: &Session, paths: &'a [IscsiPath]) -> Option<&'a IscsiPath> {
+    paths.iter().find(|path| path.target_port.is_some_and(|port| session.is_behind(port)))
+}
+
+/// One of these paths for each portal group but that of `path`. A path that is connected goes first.
+pub fn to_other_groups<'a>(path: &IscsiPath, paths: &'a [IscsiPath]) -> Vec<&'a IscsiPath> {
+    let group = |path: &IscsiPath| (path.session.text("targetname"), path.session.text("tpgt"));
+    let mut others: Vec<_> = paths.iter().filter(|other| group(other) != group(path)).collect();
+    others.sort_by_cached_key(|other| (group(other), other.session.portal().is_none()));
+    others.dedup_by_key(|other| group(other));
+    others
 }
 
 /// Asks the target too. Before Linux 6.4, LIO numbers the ports of a disk in the order of their creation, which may

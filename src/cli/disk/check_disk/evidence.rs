@@ -68,7 +68,8 @@ fn end(device: &Path, key: PrKey, timeout_ms: u32) -> Result<(), String> {
     };
     listed_in(room, key, keep).map_err(words)?;
     let session = listed.ok_or(words(Gap::NotListed))?;
-    let path = login::path_to(&session, iscsi::paths_of(device)).ok_or(words(Gap::NoPortal))?;
+    let paths = iscsi::paths_of(device);
+    let path = login::path_to(&session, &paths).ok_or(words(Gap::NoPortal))?;
     let connection = Connection::open(path.session).ok_or(words(Gap::Unreachable))?;
     let deadline_ms = clock::boottime_ms() + LOGIN_MS;
     match connection.end(&session, &|| clock::boottime_ms() < deadline_ms) {

@@ -29,6 +29,11 @@ impl Lio<'_> {
         self.shell("add_portal_group")
     }
 
+    /// Disables both portal groups, and enables the second one first. From Linux 6.4 on they swap their numbers.
+    pub fn swap_portal_groups(&self) -> Result<()> {
+        self.shell("for on in 0 1; do echo $on > ${group%1}2/enable && echo $on > $group/enable; done")
+    }
+
     /// Gives an initiator an ACL that demands CHAP. The user is `cluster`.
     pub fn demand_chap(&self, initiator: &str, secret: &str) -> Result<()> {
         self.shell(&format!("demand_chap {initiator} {secret}"))

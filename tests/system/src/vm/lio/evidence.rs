@@ -26,6 +26,8 @@ pub enum Storage {
     OnePath,
     /// Each leads to a portal group of its own.
     TwoPaths,
+    /// The same, on a LIO that numbers its groups when they are enabled.
+    TwoPathsOnNewerLio,
     /// One path, and `fencing.evidence` is off.
     WithoutEvidence,
     OneSecret,
@@ -41,9 +43,10 @@ pub enum Storage {
 type Play = fn(&Story, &Watch<'_>, &Run) -> Result<()>;
 
 /// The trials, by their names for `--only`. Each has a lab of its own.
-pub const TRIALS: [(&str, (Storage, Play)); 11] = [
+pub const TRIALS: [(&str, (Storage, Play)); 12] = [
     ("one-path", (Storage::OnePath, |story, watch, run| rounds(story, watch, run, 0))),
     ("two-paths", (Storage::TwoPaths, |story, watch, run| rounds(story, watch, run, 3))),
+    ("swapped-groups", (Storage::TwoPathsOnNewerLio, swapped_groups)),
     ("chap", (Storage::OneSecret, |story, watch, run| is_safe(story, watch, run, (12, Member, Cut)))),
     ("nvme", (Storage::Nvme, |story, watch, run| is_safe(story, watch, run, (12, Member, Dead)))),
     ("timer", (Storage::WithoutEvidence, timer)),
@@ -95,14 +98,18 @@ fn in_lab(run: &Run, storage: Storage, play: impl FnOnce(&Watch<'_>) -> Result<(
     if own_initiator {
         extras = open_iscsi::add_to(extras, settings)?;
     }
+    let two_paths = matches!(storage, Storage::TwoPaths | Storage::TwoPathsOnNewerLio);
     match storage {
-        Storage::TwoPaths => extras = open_iscsi::add_multipath_to(extras)?,
+        _ if two_paths => extras = open_iscsi::add_multipath_to(extras)?,
         Storage::Root => extras = extras.with_module("ext4"),
         // Linux 7.3's target panics if the victim's keep-alive expires while an abort waits.
         Storage::Nvme => extras = extras.with_script("etc/connect", "more=,keep_alive_tmo=30"),
         _ => {}
     }
-    let (two_paths, options) = (storage == Storage::TwoPaths, run.options(NODES, Some(config.clone())));
+    let mut options = run.options(NODES, Some(config.clone()));
+    if storage == Storage::TwoPathsOnNewerLio {
+        options.target_kernel.get_or_insert("trixie".into());
+    }
     let mut lab = Lab::prepare(&LabOptions { target, extras, own_initiator, two_paths, ..options })?;
     for id in 1..=NODES {
         match storage {
@@ -127,8 +134,23 @@ fn rounds(story: &Story, watch: &Watch<'_>, run: &Run, first: usize) -> Result<(
     })
 }
 
-fn is_safe(story: &Story, watch: &Watch<'_>, run: &Run, round: Round) -> Result<()> {
-    let (late, ended_on) = hold(story, watch, run, round)?;
+/// The victim keeps its registrations from before the swap, while the others boot and read the new numbers.
+fn swapped_groups(story: &Story, watch: &Watch<'_>, run: &Run) -> Result<()> {
+    watch.together(&watch.ids())?;
+    watch.lab.lio()?.swap_portal_groups()?;
+    for id in watch.but(&[NODES]) {
+        let failure = Failure::strike(story, watch, id, Dead)?;
+        watch.wait_active(&watch.but(&[id]), &failure.marks, Instant::now(), ACTIVE_WITHIN)?;
+        failure.bring_back(story, watch)?;
+    }
+    require_evidence(hold(story, watch, run, NODES, (12, Dead))?)
+}
+
+fn is_safe(story: &Story, watch: &Watch<'_>, run: &Run, (held_s, role, fault): Round) -> Result<()> {
+    require_evidence(hold(story, watch, run, role.choose(story, watch)?, (held_s, fault))?)
+}
+
+fn require_evidence((late, ended_on): (usize, String)) -> Result<()> {
     ensure!(late == 0, "LATE WRITE: {late} writes of the victim landed after the activation");
     ensure!(ended_on == "evidence", "the fence has ended on `{ended_on}`");
     Ok(())
@@ -136,15 +158,20 @@ fn is_safe(story: &Story, watch: &Watch<'_>, run: &Run, round: Round) -> Result<
 
 /// The control: it shows that the other trials would notice a late write.
 fn timer(story: &Story, watch: &Watch<'_>, run: &Run) -> Result<()> {
-    let (late, ended_on) = hold(story, watch, run, (12, Member, Dead))?;
+    let (late, ended_on) = hold(story, watch, run, Member.choose(story, watch)?, (12, Dead))?;
     ensure!(late > 0 && ended_on == "timer", "{late} writes were late, and the fence has ended on `{ended_on}`");
     Ok(())
 }
 
 /// Returns the number of late writes, and how the fence has ended.
-fn hold(story: &Story, watch: &Watch<'_>, run: &Run, round @ (held_s, role, fault): Round) -> Result<(usize, String)> {
+fn hold(
+    story: &Story,
+    watch: &Watch<'_>,
+    run: &Run,
+    victim: u8,
+    round @ (held_s, fault): (u64, Fault),
+) -> Result<(usize, String)> {
     let (lab, disk) = (watch.lab, watch.lab.backing()?);
-    let victim = role.choose(story, watch)?;
     let mut landings = Landings::prepare(lab, run.writes)?;
     victim::fill_queue(lab, victim, run.writes, || disk.hold_writes())?;
     landings.poll()?;
@@ -272,8 +299,13 @@ impl Failure {
         Ok(())
     }
 
-    /// Brings the victim back. One that was cut must have reset itself.
     fn end(&self, story: &Story, watch: &Watch<'_>) -> Result<()> {
+        self.bring_back(story, watch)?;
+        self.check_survivors(watch)
+    }
+
+    /// A victim that was cut must have reset itself.
+    fn bring_back(&self, story: &Story, watch: &Watch<'_>) -> Result<()> {
         let node = watch.lab.node(self.victim)?;
         if self.fault == Cut {
             story.saw(format_args!("the victim has reset: {}", watch.rebooted(self.victim, &self.marks)?));
@@ -283,8 +315,7 @@ impl Failure {
             node.boot()?;
         }
         watch.readmit(self.victim)?;
-        watch.together(&watch.ids())?;
-        self.check_survivors(watch)
+        watch.together(&watch.ids()).map(drop)
     }
 }
 
