@@ -112,6 +112,14 @@ pub(super) fn e1_keyless_writes_get_the_timer() {
     check_timer(&mut world, leader, NoEvidence::UnknownWriters);
 }
 
+/// The key's incarnation is made up, so its sessions belong to no writer that the coordinator knows.
+pub(super) fn e1_forged_key_gets_the_timer() {
+    let (mut world, leader, others) = all_in(on_lio(3));
+    begin_fence(&mut world, leader, others[0], MS);
+    world.forge_key(others[1], u32::MAX, 0);
+    check_timer(&mut world, leader, NoEvidence::UnknownWriters);
+}
+
 /// A second node fails before the view without the first is active.
 pub(super) fn e1_evidence_for_one_victim_does_not_cover_the_next() {
     let (mut world, leader, others) = all_in(on_lio(4));
@@ -263,11 +271,25 @@ pub(super) fn e5_login_without_an_answer_ends_with_an_alarm() {
     assert!(!world.troubles_after(leader, 60 * S).contains(Trouble::OpenLogin));
 }
 
-pub(super) fn e6_name_with_capitals_does_not_register() {
+/// The third node has capitals, and the others work.
+fn beside_capitals() -> World {
     let options = on_lio(3);
     let mut world = World::new(Options { logins: Logins { capitals: Some(2), ..options.logins }, ..options });
     reach(&mut world, "the others work", |world| world.gate_open(node(1)) && world.gate_open(node(2)));
     world.run_to(world.now() + 10 * S);
+    world
+}
+
+pub(super) fn e6_name_with_capitals_joins_once_the_setting_is_off() {
+    let mut world = beside_capitals();
+    let off = world.make_configuration(|settings| settings.fencing.evidence = false);
+    (1..=3).for_each(|id| world.give_configuration(node(id), off));
+    reach(&mut world, "the third node works", |world| world.gate_open(node(3)));
+    holds(&world);
+}
+
+pub(super) fn e6_name_with_capitals_does_not_register() {
+    let world = beside_capitals();
     assert_eq!(world.status_of(node(3)).unwrap().disks[0].refused, Some(TargetRefusal::Capitals));
     assert!(!world.gate_open(node(3)) && world.keys(0).len() == 2);
     check_recovery(world);
