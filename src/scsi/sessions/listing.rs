@@ -52,7 +52,7 @@ fn register_with_capitals(command: PrCommand, path: &mut impl LioPath) -> PrOutc
     path.send(command)
 }
 
-/// After a doubt no list could give evidence. So a target that is slow to list, or hangs in it, delays a fence once.
+/// Once a listing has failed, no later one can be complete. So a target that is slow to list delays a fence only once.
 fn wants_list(disk: usize, victim: PrKey, sessions: &mut Sessions) -> bool {
     sessions.is_on && sessions.record_of(victim).is_some_and(|record| !record.doubted.contains(disk))
 }

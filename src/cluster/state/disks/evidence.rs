@@ -9,6 +9,7 @@ use crate::base::{DiskSet, Incarnation, Incarnations, NodeId, NodeSet, View};
 use crate::cluster::cx::Cx;
 use crate::cluster::event::{Action, Op};
 use crate::cluster::requests::{NoEvidence, WaitEnd};
+use crate::cluster::status::Barrier;
 use crate::cluster::step::Step;
 use crate::config::defaults::OPEN_LOGIN_MS;
 use crate::scsi::sessions::{Gap, Progress};
@@ -148,7 +149,8 @@ impl Disks {
             return WaitEnd::Timer(why);
         }
         match self.evidence.logins {
-            _ if !disk.is_lio() => WaitEnd::Evidence,
+            // Without an obstacle, this node's own aborts have succeeded.
+            _ if disk.barrier() == Some(Barrier::Abort) => WaitEnd::Evidence,
             Logins::Over { disks, .. } if disks.contains(index) => WaitEnd::Evidence,
             Logins::Over { gap: Some(gap), .. } => WaitEnd::Timer(NoEvidence::Sessions(gap)),
             _ => WaitEnd::Timer(NoEvidence::Sessions(Gap::NotListed)),
@@ -167,7 +169,7 @@ impl Disks {
     /// Asks for the next login. Call this only while the latest reads of all disks show that only members can write:
     /// a victim that still has a key would log in again, and write on. Rule E3.
     pub fn end_sessions(&mut self, cx: &Cx, step: &mut Step<'_>) {
-        // The session that a member's earlier key names is the one that it uses now.
+        // A rebooted node has its old ISID, so a login for its earlier key would end the session that it uses now.
         let writers = self.writing_nodes().without(self.evidence.members);
         let accounted = |disk: &DataDisk| disk.is_active() && disk.is_lio() && self.obstacle(cx, disk).is_none();
         let mut question = match self.evidence.logins {
