@@ -197,10 +197,11 @@ fn try_login(ask: &mut Ask<'_>, success: Evidence) -> Result<Evidence, String> {
     }
     // The read waits until B has logged in again.
     ask(1, "read")?;
-    if ask(1, "connection")? == connections[1] {
-        return Ok(Evidence::Failed("the login has left the session of machine B alone".into()));
-    }
-    Ok(success)
+    Ok(match ask(1, "connection")? {
+        same if same == connections[1] => Evidence::Failed("the login has left the session of machine B alone".into()),
+        Answer::Text(_) => success,
+        _ => Evidence::Failed("machine B has not logged in again".into()),
+    })
 }
 
 /// Some hosts reject an unknown command like a failed path. Like an agent, this believes the third such answer.
@@ -229,5 +230,25 @@ impl Findings {
             return self.send(ask, machine, request);
         }
         Ok((sent, answer))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_login_has_worked_only_if_the_other_machine_has_a_new_connection() {
+        let port = |number: &str| Answer::Text(number.into());
+        let has_worked = |before: Answer, after: Answer| {
+            let mut answers = [port("1"), before, Answer::Good, Answer::Good, after].into_iter();
+            let verdict = try_login(&mut |_, _| Ok(answers.next().unwrap()), Evidence::Login);
+            matches!(verdict, Ok(Evidence::Login))
+        };
+        let failed = || Answer::Failed("has no connection".into());
+        assert!(has_worked(port("2"), port("3")));
+        assert!(!has_worked(port("2"), port("2")));
+        assert!(!has_worked(port("2"), failed()));
+        assert!(!has_worked(failed(), port("3")));
     }
 }
