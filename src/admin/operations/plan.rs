@@ -65,6 +65,12 @@ pub fn decide(options: &Wishes, machines: &[Survey], origin: &Origin, ask: Ask<'
     }
     cluster.iter().for_each(|cluster| system::check(machines, cluster, plan));
     cluster.iter().for_each(|cluster| disk_tests::check_evidence(machines, cluster, plan));
+    if let (Ok(cluster), Some((_, base))) = (&cluster, &goal.base)
+        && cluster.fencing.evidence
+        && !base.fencing.evidence
+    {
+        disk_tests::warn_of_changed_lio(&machines[0], cluster.data.iter().map(|data| data.device.as_str()), plan);
+    }
     checks::file_system(&goal.choices, machines, plan);
 
     let nodes = cluster.as_ref().map_or(machines.len(), |cluster| cluster.nodes.len());

@@ -16,6 +16,8 @@ pub(crate) const EVIDENCE: &str = "evidence = true";
 const FENCING: &str = "\n[fencing]\n";
 /// The beginning of the names that LIO gives its disks, unless a maker has changed that.
 const LIO_WWID: &str = "naa.6001405";
+/// The vendor of such a disk.
+pub(crate) const LIO_VENDOR: &str = "LIO-ORG";
 
 /// The input for planning the tests.
 pub(crate) struct DiskTests<'a> {
@@ -160,7 +162,7 @@ fn has_capitals(machine: &Survey, cluster: &Cluster) -> bool {
     is_concerned && machine.one("initiator").bytes().any(|byte| byte.is_ascii_uppercase())
 }
 
-/// Refuses `fencing.evidence` for machines whose agents would.
+/// Refuses `fencing.evidence` if an initiator name has capitals.
 pub(crate) fn check_evidence(machines: &[Survey], cluster: &Cluster, plan: &mut Plan) {
     if cluster.fencing.evidence
         && let Some(names) = names(machines, &|machine| has_capitals(machine, cluster))
@@ -168,6 +170,19 @@ pub(crate) fn check_evidence(machines: &[Survey], cluster: &Cluster, plan: &mut 
         plan.refuse(format!(
             "The iSCSI initiator name of {names} has capitals, which would defeat fencing.evidence. Write it in small \
              letters in /etc/iscsi/initiatorname.iscsi, and reboot. The target's ACL stays the same."
+        ));
+    }
+}
+
+/// Names the risk before `fencing.evidence` is turned on for an iSCSI disk that is not on an unchanged LIO.
+pub(crate) fn warn_of_changed_lio<'a>(own: &Survey, mut data: impl Iterator<Item = &'a str>, plan: &mut Plan) {
+    let is_unknown =
+        |disk: &str| !own.about("iscsi", disk).is_empty() && !own.about("model", disk).starts_with(LIO_VENDOR);
+    if let Some(name) = data.find(|name| is_unknown(own.disk(name))) {
+        plan.warn(format!(
+            "{name} is not on Linux's own iSCSI target. If it is on a changed LIO, as in many NAS devices, nobody has \
+             measured whether fencing.evidence is safe. Go on only if its vendor has confirmed that a login waits for \
+             the writes of the session that it replaces."
         ));
     }
 }
@@ -182,4 +197,21 @@ fn data_on(own: &Survey, unit: &str) -> Option<String> {
     let numbers = own.all("volume").into_iter().filter_map(|line| fields::<2>(line)[0].strip_prefix(&prefix));
     let mut partitions = numbers.filter_map(|number| own.volume(&format!("{unit}-part{number}")));
     partitions.find(|volume| !volume.is_blank()).map(|volume| volume.contents())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_iscsi_disk_of_another_vendor_gets_the_warning() {
+        let warns = |facts: &str| {
+            let (own, mut plan) = (Survey::parse("", &format!("disk sda naa.1\nlun sda 0\n{facts}")), Plan::default());
+            warn_of_changed_lio(&own, ["lun:0"].into_iter(), &mut plan);
+            !plan.problems.is_empty()
+        };
+        assert!(warns("iscsi sda session1\nmodel sda SYNOLOGY Storage"));
+        assert!(!warns("iscsi sda session1\nmodel sda LIO-ORG data"));
+        assert!(!warns("model sda Msft Virtual Disk"));
+    }
 }

@@ -207,8 +207,12 @@ fn expect_format(expected: Option<&Step>, hosts: &Hosts, goal: &Goal) -> Result<
 
 /// Would fences on this new disk end on evidence, which the operator has only chosen for other storage?
 fn would_lose_timer(own: &Survey, running: &Cluster, disk: &str) -> bool {
+    running.fencing.evidence && is_new_model(own, running.data.iter().map(|data| data.device.as_str()), disk)
+}
+
+fn is_new_model<'a>(own: &Survey, mut known: impl Iterator<Item = &'a str>, disk: &str) -> bool {
     let model = |name: &str| own.about("model", own.disk(name));
-    running.fencing.evidence && running.data.iter().all(|data| model(&data.device) != model(disk))
+    known.all(|name| model(name) != model(disk))
 }
 
 /// Tests the reservations, and puts the settings that the disk needs into a new configuration.
@@ -287,6 +291,15 @@ fn await_reboot(at: usize, hosts: &Hosts, report: &Report) -> Result<(), String>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn evidence_is_chosen_only_for_the_models_that_the_cluster_has() {
+        let facts = "disk sda naa.1\nlun sda 0\nmodel sda QNAP\ndisk sdb naa.2\nlun sdb 2\nmodel sdb QNAP\n\
+                     disk sdc naa.3\nlun sdc 3\nmodel sdc SYNOLOGY";
+        let own = Survey::parse("", facts);
+        assert!(!is_new_model(&own, ["lun:0"].into_iter(), "lun:2"));
+        assert!(is_new_model(&own, ["lun:0", "lun:2"].into_iter(), "lun:3"));
+    }
 
     #[test]
     fn sizes_must_be_told_and_be_the_same() {

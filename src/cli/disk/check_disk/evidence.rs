@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::device;
+use crate::admin::prepare::disk_tests::LIO_VENDOR;
 use crate::admin::run::disk_test::answer::Answer;
 use crate::api::{Client, Exit, socket};
 use crate::base::PrKey;
@@ -23,7 +24,7 @@ const LOGIN_MS: u64 = 20_000;
 pub fn target_kind(unit: Option<&Path>) -> &'static str {
     match unit.filter(|unit| iscsi::is_lio(unit)) {
         None => "other",
-        Some(unit) if wwid::attribute(unit, "device/vendor").as_deref() == Some("LIO-ORG") => "lio",
+        Some(unit) if wwid::attribute(unit, "device/vendor").as_deref() == Some(LIO_VENDOR) => "lio",
         Some(_) => "changed lio",
     }
 }
