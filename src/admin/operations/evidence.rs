@@ -5,7 +5,7 @@ use crate::admin::prepare::wishes::Wishes;
 use crate::api::Client;
 use crate::api::report::Keys;
 
-/// Sets `fencing.evidence` in the running cluster. Returns the last words.
+/// Sets `fencing.evidence` in the running cluster. Returns the closing message.
 pub fn turn(options: Options<'_>, is_on: bool) -> Result<String, Stop> {
     let mut session = Session::open(options, &[], ("", ""))?;
     if session.cluster.fencing.evidence != is_on {
@@ -13,16 +13,17 @@ pub fn turn(options: Options<'_>, is_on: bool) -> Result<String, Stop> {
     }
     session.converge(Wishes::default());
     session.carry_out()?;
-    let wait = format!("waits {} s for queued writes", f64::from(session.cluster.fencing.queued_writes_ms) / 1000.0);
-    if !is_on {
-        return Ok(format!("fencing.evidence is off. A fence {wait}."));
-    }
-    let Ok(Keys { disks }) = Client::new(None).report() else { return Ok("fencing.evidence is on.".into()) };
-    Ok(match disks.iter().find(|disk| disk.role == "active" && disk.evidence.is_none()) {
-        None => format!("fencing.evidence is on. Only a fence without evidence {wait}."),
+    let state = format!("fencing.evidence is {}.", if is_on { "on" } else { "off" });
+    let Ok(Keys { disks }) = Client::new(None).report() else { return Ok(state) };
+    let mut waiting = disks.iter().filter(|disk| disk.role == "active" && disk.queued_writes_ms != Some(0));
+    let Some(wait_ms) = waiting.clone().filter_map(|disk| disk.queued_writes_ms).max() else { return Ok(state) };
+    let wait = format!("waits {} s for queued writes", f64::from(wait_ms) / 1000.0);
+    Ok(match waiting.find(|disk| disk.evidence.is_none()) {
+        _ if !is_on => format!("{state} A fence {wait}."),
+        None => format!("{state} Only a fence without evidence {wait}."),
         Some(disk) => format!(
-            "fencing.evidence is on, but each fence still {wait}: {} is neither on LIO with open-iscsi nor on Linux's \
-             NVMe target.",
+            "{state} But {} gives this node no evidence, so a fence still {wait}. Evidence needs LIO with open-iscsi, \
+             or Linux's NVMe target.",
             disk.device
         ),
     })

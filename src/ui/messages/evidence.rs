@@ -34,10 +34,10 @@ impl Display for Plain<NoEvidence> {
 impl Display for Plain<Gap> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(match self.0 {
-            Gap::NotListed => "the target listed no sessions",
+            Gap::NotListed => "there is no complete list of sessions",
             Gap::TooManyKeys => "there are too many sessions to list",
             Gap::TooSlow => "the target listed the sessions too late",
-            Gap::KeysChanged => "a key changed during the fence",
+            Gap::KeysChanged => "the list of sessions may be outdated",
             Gap::OtherInitiator => "the node does not use open-iscsi",
             Gap::NoPortal => "no session leads to the node's portal",
             Gap::Unreachable => "the node's portal does not answer",
