@@ -1,5 +1,7 @@
 //! A systemd unit. A drop-in lets it start only while a file exists that the owner of its service creates (rule V4).
 
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fmt::Write;
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -20,6 +22,8 @@ use crate::drv::os::program::PATH;
 const BOOTED: &str = "/run/systemd/system";
 /// In systemd's search path. Creating `BOOTED` instead would make the tools of an initramfs believe that it runs.
 const DROP_INS: &str = "/run/systemd/system.control";
+/// Where the package's generator writes them at a boot, until an agent has taken over.
+const GENERATED: &str = "/run/systemd/generator";
 const DROP_IN: &str = "50-quorate.conf";
 /// Contains a file for each unit that may run here, with its invocation id and main process when it was last seen
 /// active.
@@ -61,6 +65,16 @@ pub fn take_over_guards() -> io::Result<()> {
 /// True after [`take_over_guards`]. Until then the package's generator guards the units.
 pub fn agent_guards() -> bool {
     Path::new(OWNED).exists()
+}
+
+/// True if systemd has the agent's drop-ins from the generator already. A reload would hold the boot up for nothing.
+pub fn guards_are_loaded() -> bool {
+    drop_ins_of(DROP_INS.as_ref()) == drop_ins_of(GENERATED.as_ref())
+}
+
+fn drop_ins_of(units: &Path) -> BTreeMap<OsString, Vec<u8>> {
+    let directories = fs::read_dir(units).into_iter().flatten().flatten();
+    directories.filter_map(|entry| Some((entry.file_name(), fs::read(entry.path().join(DROP_IN)).ok()?))).collect()
 }
 
 /// A mount point as the stem of a unit's name (systemd.unit(5), "String Escaping for Inclusion in Unit Names").
@@ -593,5 +607,26 @@ impl Resource for Unit<'_> {
         // Otherwise systemd's own start limit could refuse the next start.
         let _ = self.systemctl("reset-failed", "--quiet", cx);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn drop_ins_are_equal_only_for_the_same_units_and_texts() {
+        let [generated, own] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let path_of = |directory: &tempfile::TempDir| directory.path().to_str().unwrap().to_owned();
+        let are_equal = || drop_ins_of(generated.path()) == drop_ins_of(own.path());
+        fs::write(generated.path().join("other.mount"), "").unwrap();
+        Unit("web.service").guard_in(&path_of(&own)).unwrap();
+        assert!(!are_equal());
+        Unit("web.service").write_drop_in(&path_of(&generated), "required by", "").unwrap();
+        assert!(!are_equal());
+        Unit("web.service").guard_in(&path_of(&generated)).unwrap();
+        assert!(are_equal());
+        Unit("old.service").guard_in(&path_of(&generated)).unwrap();
+        assert!(!are_equal());
     }
 }

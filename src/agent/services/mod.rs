@@ -68,8 +68,11 @@ impl Resources {
         });
         cluster.services.iter().for_each(|service| resources.define(service, cluster));
         if !emulated {
+            // systemd may also have the drop-ins of an earlier agent in this boot.
+            let is_first = !unit::agent_guards();
             // Otherwise the generator goes on guarding the units of the file, which is safe.
             let _ = unit::take_over_guards();
+            resources.reload_due &= !is_first || !unit::guards_are_loaded();
         }
         resources.reload_systemd();
         resources
