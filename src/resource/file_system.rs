@@ -72,13 +72,14 @@ pub fn size_bytes(path: &Path, start: u64, kind: &str) -> Option<u64> {
     }
 }
 
-/// Fails if the kernel has no driver for this type, and could load none, as after its package was removed.
+/// Loads the driver for this type, so that no failover waits for it. Fails if there is none, as after its package was
+/// removed.
 pub fn require_driver(kind: &str, cx: &Context<'_>) -> Result<(), Fault> {
     let Ok(loaded) = fs::read_to_string("/proc/filesystems") else { return Ok(()) };
     if loaded.split_ascii_whitespace().any(|name| name == kind) {
         return Ok(());
     }
-    match cx.query(cx.command("modprobe", &["--dry-run", "--quiet", &format!("fs-{kind}")])) {
+    match cx.query(cx.command("modprobe", &["--quiet", &format!("fs-{kind}")])) {
         Err(Fault::Exit(_) | Fault::NotInstalled) => {
             Err(cx.fault(Fault::NotInstalled, format_args!("the kernel has no driver for {kind}")))
         }

@@ -1,5 +1,6 @@
 //! An LVM volume group. Its system id is the name of its owner, so LVM refuses it to all other nodes (rule V4).
 
+use std::cell::OnceCell;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -8,8 +9,14 @@ use super::device;
 use crate::base::service::{Fault, Outcome};
 use crate::drv::disk::{scan, wwid};
 
-/// A volume group, by its name.
-pub struct Group<'a>(pub &'a str);
+const COLUMNS: &str = "--options=vg_systemid,vg_autoactivation,pv_name,pv_size,dev_size";
+
+/// A volume group, for the time of one operation.
+pub struct Group<'a> {
+    name: &'a str,
+    /// The answer of `vgs`. Each run of LVM reads all disks, and delays a start.
+    report: OnceCell<Result<String, Fault>>,
+}
 
 /// The group's settings on the disk.
 struct Metadata {
@@ -17,13 +24,17 @@ struct Metadata {
     autoactivation: bool,
 }
 
-impl Group<'_> {
+impl<'a> Group<'a> {
+    pub fn new(name: &'a str) -> Group<'a> {
+        Group { name, report: OnceCell::new() }
+    }
+
     /// The active volumes, with their names in the device mapper. This reads no disk.
     fn active(&self, cx: &Context<'_>) -> Result<Vec<(PathBuf, String)>, Fault> {
         let devices = fs::read_dir("/sys/block").map_err(|error| cx.cannot("read", "/sys/block", error))?;
         let volume = |entry: fs::DirEntry| {
             let read = |file| fs::read_to_string(entry.path().join(file)).ok();
-            let name = read("dm/name").filter(|name| is_in_group(name, self.0))?;
+            let name = read("dm/name").filter(|name| is_in_group(name, self.name))?;
             let path = Path::new("/dev").join(entry.file_name());
             (read("dm/uuid")?.starts_with("LVM-")).then(|| (path, name.trim_end().to_owned()))
         };
@@ -45,23 +56,28 @@ impl Group<'_> {
              local {{ system_id=\"{}\" extra_system_ids=[\"{owner}\"] }}",
             cx.task.node
         );
-        cx.query(cx.command("lvm", &[args, &["--config", &config, self.0]].concat()))
+        cx.query(cx.command("lvm", &[args, &["--config", &config, self.name]].concat()))
+    }
+
+    /// A row of `COLUMNS` for each physical volume.
+    fn rows(&self, cx: &Context<'_>) -> Result<Vec<[&str; 5]>, Fault> {
+        let format = ["--noheadings", "--binary", "--units=b", "--nosuffix", "--separator=|", COLUMNS];
+        let args = [&["vgs", "--foreign", "--readonly"], &format[..]].concat();
+        let table = match self.report.get_or_init(|| self.lvm(&args, &cx.task.node, cx)) {
+            Ok(table) => table,
+            Err(Fault::Exit(5)) => return Err(Fault::NoDevice),
+            Err(fault) => return Err(*fault),
+        };
+        // Other lines are warnings.
+        let row = |line| str::split(line, '|').map(str::trim).collect::<Vec<_>>().try_into().ok();
+        Ok(table.lines().filter_map(row).collect())
     }
 
     /// Reads the metadata, and checks that fencing covers every physical volume.
     fn inspect(&self, cx: &Context<'_>) -> Result<Metadata, Fault> {
-        let columns = "--options=vg_name,vg_systemid,vg_autoactivation,pv_name";
-        let args = ["vgs", "--foreign", "--readonly", "--noheadings", "--binary", "--separator=|", columns];
-        let table = match self.lvm(&args, &cx.task.node, cx) {
-            Err(Fault::Exit(5)) => return Err(Fault::NoDevice),
-            table => table?,
-        };
         let mut metadata = None;
-        for line in table.lines() {
-            let fields: Vec<&str> = line.split('|').map(str::trim).collect();
-            // Other lines are warnings.
-            let [_, system_id, autoactivation, volume] = fields[..] else { continue };
-            let missing = || cx.fault(Fault::NoDevice, format_args!("a physical volume of {} is missing", self.0));
+        for [system_id, autoactivation, volume, ..] in self.rows(cx)? {
+            let missing = || cx.fault(Fault::NoDevice, format_args!("a physical volume of {} is missing", self.name));
             device::require_fenced(&device::find(volume).ok_or_else(missing)?, cx)?;
             metadata = Some(Metadata { system_id: system_id.into(), autoactivation: autoactivation != "0" });
         }
@@ -79,13 +95,11 @@ impl Resource for Group<'_> {
     }
 
     fn foresee(&self, cx: &Context<'_>) -> Result<(), Fault> {
-        let columns = "--options=pv_name,pv_size,dev_size";
-        let args =
-            ["vgs", "--foreign", "--readonly", "--noheadings", "--units=b", "--nosuffix", "--separator=|", columns];
-        let table = self.lvm(&args, &cx.task.node, cx).unwrap_or_default();
-        for line in table.lines() {
-            let fields: Vec<&str> = line.split('|').map(str::trim).collect();
-            let [volume, needed, size] = fields[..] else { continue };
+        // Otherwise the first activation would wait for that. A start tells of a failure.
+        if !Path::new("/sys/module/dm_mod").exists() {
+            let _ = cx.query(cx.command("modprobe", &["--quiet", "dm_mod"]));
+        }
+        for [.., volume, needed, size] in self.rows(cx).unwrap_or_default() {
             if let (Ok(needed_bytes), Ok(size_bytes)) = (needed.parse(), size.parse()) {
                 device::require_size(volume, size_bytes, needed_bytes, cx)?;
             }
@@ -110,11 +124,11 @@ impl Resource for Group<'_> {
     fn check(&self, cx: &Context<'_>) -> Result<(), Fault> {
         let volumes = self.active(cx)?;
         if volumes.is_empty() {
-            return Err(cx.fault(Fault::NotRunning, format_args!("no logical volume of {} is active", self.0)));
+            return Err(cx.fault(Fault::NotRunning, format_args!("no logical volume of {} is active", self.name)));
         }
         // A single one may be the leg of a mirror.
         if volumes.iter().all(|(path, _)| scan::is_removed(path)) {
-            return Err(cx.fault(Fault::NoDevice, format_args!("the disks of {} were removed", self.0)));
+            return Err(cx.fault(Fault::NoDevice, format_args!("the disks of {} were removed", self.name)));
         }
         Ok(())
     }

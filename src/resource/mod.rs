@@ -58,7 +58,7 @@ pub fn serve() -> bool {
     rustix::process::umask(Mode::WGRP | Mode::WOTH);
     let cx = &Context::new(&task);
     match &task.kind {
-        Kind::Lvm(group) => operate(&lvm::Group(group), cx),
+        Kind::Lvm(group) => operate(&lvm::Group::new(group), cx),
         Kind::Mount { device, directory, file_system, options, remove } => {
             let directory = &mount_point::resolve(directory);
             operate(&mount::Mount { device, directory, file_system, options, remove }, cx);

@@ -173,7 +173,11 @@ impl Mount<'_> {
     /// Rule S12: compares the sizes of a logical volume that is not active and of its file system.
     fn foresee_on_volume(&self, cx: &Context<'_>) -> Result<(), Fault> {
         let Some(lvm::Place { disk, start, size_bytes }) = lvm::place_of(self.device, cx) else { return Ok(()) };
-        match file_system::kind_at(&disk, start).and_then(|kind| file_system::size_bytes(&disk, start, kind)) {
+        let Some(kind) = file_system::kind_at(&disk, start) else { return Ok(()) };
+        if self.file_system.is_empty() {
+            file_system::require_driver(kind, cx)?;
+        }
+        match file_system::size_bytes(&disk, start, kind) {
             Some(needed_bytes) => device::require_size(self.device, size_bytes, needed_bytes, cx),
             None => Ok(()),
         }

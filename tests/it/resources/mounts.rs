@@ -293,7 +293,7 @@ fn a_probe_warns_of_what_else_would_fail_a_mount() {
         let Kind::Mount { file_system, .. } = &mut rig.task.kind else { unreachable!() };
         *file_system = text("rare");
         for (code, want) in [(1, Warning(NotInstalled)), (0, Done)] {
-            script("/usr/local/sbin/modprobe", &format!("[ $3 = fs-rare ] && exit {code}"));
+            script("/usr/local/sbin/modprobe", &format!("[ $2 = fs-rare ] && exit {code}"));
             rig.expect(Probe, want);
         }
     });
@@ -547,8 +547,7 @@ fn a_volume_group_is_taken_over_before_it_is_activated() {
     isolated(|| {
         let (_, disk) = formatted("");
         let lvm = r#"case "$*" in
-            vgs*dev_size*) echo "  /run/disk|4096|$(cat /run/size || echo 4096)"; exit;;
-            vgs*) echo '  my-vg|my-vm2|1|/run/disk'; exit;;
+            vgs*) echo "  my-vm2|1|/run/disk|4096|$(cat /run/size || echo 4096)"; exit;;
             *'--activate y'*) mkdir -p /sys/block/x/dm; cd /sys/block/x/dm; echo my--vg-www >name; echo LVM-1 >uuid;;
             esac; echo "$*" >>/run/calls"#;
         script("/usr/local/sbin/lvm", lvm);
