@@ -211,8 +211,8 @@ mod tests {
 
     #[test]
     fn every_scenario_is_run_with_all_its_trials() {
-        // The race is a measurement.
-        for scenario in SCENARIOS.iter().filter(|scenario| scenario.name != "race") {
+        let measurements = ["race", "fence-time"];
+        for scenario in SCENARIOS.iter().filter(|scenario| !measurements.contains(&scenario.name)) {
             let is_whole = |run: Run| run.scenario == scenario.name && run.only.is_empty();
             assert!(IN_VMS.iter().any(|(.., args)| is_whole(parse(args).0)), "no test runs {}", scenario.name);
         }

@@ -106,6 +106,12 @@ pub const SCENARIOS: &[Scenario] = &[
         run: lio::evidence::run,
     },
     Scenario {
+        name: "fence-time",
+        what: "the time from the end of the tolerated pause to the active view, with evidence",
+        trials: || names(&lio::fence_time::TRIALS),
+        run: lio::fence_time::run,
+    },
+    Scenario {
         name: "lio-restart",
         what: "power cuts of LIO after a fence",
         trials: || names(&lio::restart::TRIALS),
@@ -418,6 +424,14 @@ impl Scenario {
 
 fn names<T>(trials: &[(&'static str, T)]) -> Vec<&'static str> {
     trials.iter().map(|(name, _)| *name).collect()
+}
+
+/// The least, the median and the most of a measurement's rounds.
+fn spread(values: &mut [f64], decimals: usize) -> String {
+    values.sort_by(f64::total_cmp);
+    let last = values.len() - 1;
+    let median = f64::midpoint(values[last / 2], values[last.div_ceil(2)]);
+    [values[0], median, values[last]].map(|value| format!("{value:.decimals$}")).join(" / ")
 }
 
 /// Runs a scenario on the first nodes of the acceptance run's cluster.

@@ -56,8 +56,8 @@ pub struct Run {
     /// race only: play only this fault, such as power-loss; can be repeated
     #[argh(option, long = "fault")]
     pub faults: Vec<String>,
-    /// split, late-write, lio-queued, evidence, multipath, race, storage, and the trials mount-race, blackout and
-    /// fences of gfs2: number of rounds (default: 10)
+    /// split, late-write, lio-queued, evidence, fence-time, multipath, race, storage, and the trials mount-race,
+    /// blackout and fences of gfs2: number of rounds (default: 10)
     #[argh(option, default = "10")]
     pub rounds: u32,
     /// number of nodes: 3 to 5 for gfs2, 2 to 16 for kit (default: 5)

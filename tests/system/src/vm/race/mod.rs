@@ -18,7 +18,7 @@ use self::faults::Fault;
 use self::stack::{Load, Stack};
 use super::client::{ASK_EVERY, Client};
 use super::ledger::{self, Ledger};
-use super::{Run, history, transcript};
+use super::{Run, history, spread, transcript};
 
 const NODES: [u8; 3] = [1, 2, 3];
 /// Longer than any gap. A client that gave up would be answered only by its next request.
@@ -150,10 +150,7 @@ impl Race<'_> {
                 gaps.push(round(story, number)?.as_secs_f64());
                 story.saw(format_args!("round {}: {:.2} s", number + 1, gaps[number]));
             }
-            gaps.sort_by(f64::total_cmp);
-            let last = gaps.len() - 1;
-            let median = (gaps[last / 2] + gaps[last.div_ceil(2)]) / 2.0;
-            story.figure(format_args!("{:.1} / {median:.1} / {:.1} s", gaps[0], gaps[last]));
+            story.figure(format_args!("{} s", spread(&mut gaps, 1)));
             Ok(())
         })
     }
