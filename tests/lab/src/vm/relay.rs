@@ -49,6 +49,8 @@ pub enum Path {
     Throttled(Duration),
     /// Holds everything in both directions; it is delivered when the path is good again.
     Hang,
+    /// As `Hang`, and new connections never reach the target. One that stays silent there blocks all logins to LIO.
+    Unplugged,
     /// Holds the answers to commands and to task management, while pings and logins pass. This fakes a target whose
     /// abort blocks the disk, as that of SCST does.
     Blocked,
@@ -75,6 +77,7 @@ impl fmt::Display for Path {
             Self::Slow(by) => write!(out, "delayed by {} ms", by.as_millis()),
             Self::Throttled(period) => write!(out, "limited to one command in {} ms", period.as_millis()),
             Self::Hang => out.write_str("hanging"),
+            Self::Unplugged => out.write_str("unplugged"),
             Self::Blocked => out.write_str("blocked"),
             Self::SwallowsLogins => out.write_str("swallowing the answers to logins"),
             Self::WriteErrors(_) => out.write_str("failing writes"),
@@ -281,9 +284,10 @@ impl Shared {
             if self.state().closed {
                 return;
             }
-            if self.state().path == Path::Cut {
+            if matches!(self.state().path, Path::Cut | Path::Unplugged) {
+                let shared = Arc::clone(self);
                 // open-iscsi stops retrying if a connection closes before it has sent its login.
-                std::thread::spawn(move || initiator.peek(&mut [0]));
+                std::thread::spawn(move || initiator.peek(&mut [0]).and_then(|_| shared.passed(None)));
             } else if let Err(error) = self.connect(initiator) {
                 eprintln!("path to {}: {error}", self.target);
             }
@@ -365,7 +369,7 @@ impl Shared {
                 return Err(io::ErrorKind::ConnectionAborted.into());
             }
             let wait = match state.path {
-                Path::Hang => None,
+                Path::Hang | Path::Unplugged => None,
                 Path::Slow(by) if let Some(arrived) = command => Some(by.saturating_sub(arrived.elapsed())),
                 Path::Throttled(period) if command.is_some() => Some(period.saturating_sub(first_in_queue.elapsed())),
                 _ => Some(Duration::ZERO),
@@ -426,7 +430,7 @@ fn spoil(pdu: &mut [u8], path: Path) {
         Path::Misdirected if matches!(pdu[CDB_AT], 0x12 | 0x5e | 0x5f) => pdu[LUN_AT + 1] = 1,
         Path::Unenforced if matches!(pdu[CDB_AT], 0x5e | 0x5f) && pdu[LUN_AT + 1] == 1 => pdu[LUN_AT + 1] = 3,
         Path::Good | Path::Slow(_) | Path::Throttled(_) | Path::Hang | Path::Blocked | Path::Cut => {}
-        Path::WriteErrors(_) | Path::Misdirected | Path::Unenforced | Path::SwallowsLogins => {}
+        Path::WriteErrors(_) | Path::Misdirected | Path::Unenforced | Path::SwallowsLogins | Path::Unplugged => {}
     }
 }
 

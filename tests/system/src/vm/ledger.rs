@@ -1,8 +1,8 @@
 //! One file on GFS2 to which every node appends under a POSIX lock, and a client for each node. ledger.py serves it.
 
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
-use std::sync::Mutex;
+use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -27,19 +27,33 @@ pub fn install(tree: &Tree) -> Result<()> {
 pub struct Ledger {
     servers: [SocketAddr; 3],
     pub clients: [Client; 3],
+    /// The latest connection of each client.
+    connections: [Arc<Mutex<Option<TcpStream>>>; 3],
 }
 
 impl Ledger {
     /// Each client has one request under way, and gives it up after `within`.
     pub fn start(servers: [SocketAddr; 3], every: Duration, within: Duration) -> Ledger {
+        let connections: [Arc<Mutex<_>>; 3] = Default::default();
         let clients = std::array::from_fn(|index| {
-            let turn = Mutex::new(());
+            let (turn, latest) = (Mutex::new(()), Arc::clone(&connections[index]));
             Client::start(every, move |number| {
                 let Ok(_turn) = turn.try_lock() else { return false };
-                ask(servers[index], &record(index, number).to_string(), within).is_ok_and(|answer| answer == "ok")
+                let Ok(stream) = TcpStream::connect_timeout(&servers[index], within) else { return false };
+                *latest.lock().expect("the lock is not poisoned") = stream.try_clone().ok();
+                converse(stream, &record(index, number).to_string(), within).is_ok_and(|answer| answer == "ok")
             })
         });
-        Ledger { servers, clients }
+        Ledger { servers, clients, connections }
+    }
+
+    /// Gives up the requests under way. One to a machine that was off would wait for its whole time.
+    pub fn abandon_requests(&self) {
+        for latest in &self.connections {
+            let stream = latest.lock().expect("the lock is not poisoned").take();
+            // It may be closed already.
+            let _ = stream.map(|stream| stream.shutdown(Shutdown::Both));
+        }
     }
 
     /// The appends that have succeeded, on any node.
@@ -65,7 +79,11 @@ fn record(index: usize, number: u64) -> u64 {
 
 /// Sends a request, and reads the answer until the server closes the connection.
 pub fn ask(server: SocketAddr, request: &str, within: Duration) -> io::Result<String> {
-    let (mut stream, mut answer) = (TcpStream::connect_timeout(&server, within)?, String::new());
+    converse(TcpStream::connect_timeout(&server, within)?, request, within)
+}
+
+fn converse(mut stream: TcpStream, request: &str, within: Duration) -> io::Result<String> {
+    let mut answer = String::new();
     stream.set_read_timeout(Some(within))?;
     stream.write_all(request.as_bytes())?;
     stream.read_to_string(&mut answer).map(|_| answer)

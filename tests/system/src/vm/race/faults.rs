@@ -80,7 +80,7 @@ impl Fault {
                 keep_down(node)?;
             }
             Fault::Storage => {
-                lab.set_path(&[id], Which::Data, Path::Hang)?;
+                lab.set_path(&[id], Which::Data, Path::Unplugged)?;
                 keep_down(node)?;
             }
             Fault::ColdStart => {

@@ -103,6 +103,8 @@ impl Race<'_> {
         let has_fenced = FENCED.iter().any(|words| steps.contains(words));
         ensure!(has_fenced || !fault.has_victim(), "no survivor has logged a fence of node {target}");
         fault.repair(self.lab, target)?;
+        // Questions to the other nodes would take the host's processors from its boot.
+        transcript::wait_on(self.lab, [target].into_iter(), "race has_booted && race is_ready")?;
         self.settle()?;
         if fault != Fault::ColdStart {
             self.ask(&survivors, "race is_same_boot")?;
@@ -124,6 +126,7 @@ impl Race<'_> {
 
     fn start_writers(&self, ledger: &Ledger) -> Result<()> {
         transcript::wait_on(self.lab, NODES.into_iter(), "mountpoint -q /storage && systemctl start ledger")?;
+        ledger.abandon_requests();
         ledger.clients.iter().try_for_each(Client::wait_answer)
     }
 

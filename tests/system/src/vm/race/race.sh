@@ -34,6 +34,11 @@ has_replayed() {
 	dmesg | sed -n '/dlm: .*remove member/,$p' | grep -q 'gfs2.*recover generation.*done'
 }
 
+# Starts no program, so that asking does not slow the boot.
+has_booted() {
+	[ -L /run/systemd/units/invocation:systemd-user-sessions.service ]
+}
+
 mark() {
 	: >/run/same-boot
 	echo 'race: fault' >/dev/kmsg

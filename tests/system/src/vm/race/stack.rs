@@ -69,7 +69,9 @@ impl Stack {
         ledger::install(&tree)?;
         tree.run(QUICK_BOOT)?;
         tree.add_file("etc/systemd/network/storage.network", 0o644, STORAGE_NETWORK)?;
-        tree.run("systemctl -q enable systemd-networkd")?;
+        tree.add_file("etc/lvm/lvmlocal.conf", 0o644, "global { system_id_source = \"uname\" }\n")?;
+        // No stack needs Heartbeat's logger.
+        tree.run("systemctl -q enable systemd-networkd && systemctl -q disable logd")?;
         match self {
             Stack::Quorate => {
                 // Both stacks are started by systemd, as they must be on disks that open-iscsi attaches.
@@ -91,7 +93,6 @@ impl Stack {
     fn add_pacemaker(self, tree: &Tree, load: Load, silence_ms: u64) -> Result<()> {
         let corosync = include_str!("corosync.conf").replace("@TOKEN@", &(silence_ms * 10 / 22).to_string());
         tree.add_file("etc/corosync/corosync.conf", 0o644, corosync)?;
-        tree.add_file("etc/lvm/lvmlocal.conf", 0o644, "global { system_id_source = \"uname\" }\n")?;
         let fence = if self == Stack::Sbd { include_str!("sbd.xml") } else { include_str!("fence-scsi.xml") };
         tree.add_file("root/fence.xml", 0o644, fence)?;
         tree.add_file(
