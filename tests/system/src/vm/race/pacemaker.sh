@@ -32,6 +32,11 @@ start_node() {
 	systemctl start pacemaker || ! journalctl -n 30 -o cat
 }
 
+# Each node has a portal of its own, and so another name by path.
+by_wwn() {
+	echo "/dev/disk/by-id/wwn-$(udevadm info -q property --value --property ID_WWN_WITH_EXTENSION "$1")"
+}
+
 start_load() {
 	# Under emulation the check of the schema makes the CIB start so late that the fencer gives it up.
 	cibadmin --modify --xml-text '<cib validate-with="none"/>'
@@ -39,7 +44,8 @@ start_load() {
 	crm_attribute --type rsc_defaults --name resource-stickiness --update 100
 	[ "$1" = web ] || crm_attribute --name no-quorum-policy --update freeze
 	for file in fence load; do
-		sed "s,@DISK@,$disk,; s,@SPARE@,$spare," /root/$file.xml | cibadmin --create --scope resources --xml-pipe
+		sed "s,@DISK@,$(by_wwn "$disk"),; s,@SPARE@,$(by_wwn "$spare")," /root/$file.xml |
+			cibadmin --create --scope resources --xml-pipe
 	done
 }
 
