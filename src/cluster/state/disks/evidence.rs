@@ -33,7 +33,7 @@ pub(super) struct Evidence {
 enum Logins {
     None,
     Open(Question),
-    Over { disks: DiskSet, gap: Option<Gap> },
+    Over { disks: DiskSet, gap: Option<Gap>, since_ms: u64 },
 }
 
 /// The question that `Action::EndSessions` repeats until no login is open.
@@ -69,9 +69,14 @@ impl Evidence {
         u64::from(OPEN_LOGIN_MS).saturating_sub(question.waited_ms)
     }
 
-    /// When an open login was last seen to wait beside disks that work; 0 if none is open.
+    /// When a login was last seen to wait beside disks that work, or has ended; 0 if there was none.
     pub(super) fn login_seen_ms(&self) -> u64 {
-        if let Logins::Open(question) = self.logins { question.counted_ms } else { 0 }
+        match self.logins {
+            Logins::None => 0,
+            Logins::Open(question) => question.counted_ms,
+            // The proof may be repeating a read just then.
+            Logins::Over { since_ms, .. } => since_ms,
+        }
     }
 }
 
@@ -203,7 +208,7 @@ impl Disks {
             Progress::More => question.next_ms = Some(cx.now_ms),
             Progress::Open => question.next_ms = Some(cx.now_ms + REPEAT_MS),
             Progress::Over { disks, gap } => {
-                self.evidence.logins = Logins::Over { disks, gap };
+                self.evidence.logins = Logins::Over { disks, gap, since_ms: cx.now_ms };
                 self.trace_timer(cx, step);
             }
         }
