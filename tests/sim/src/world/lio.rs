@@ -4,6 +4,7 @@
 use std::ops::DerefMut;
 
 use quorate::base::{NodeId, PrKey};
+use quorate::cluster::status::DiskRole;
 use quorate::scsi::cdb::FULL_STATUS_BYTES_MAX;
 use quorate::scsi::sessions::{self, LioPath, Session, Sessions};
 use quorate::scsi::{PrCommand, PrOutcome, reply};
@@ -115,7 +116,8 @@ impl World {
         if !is_ordered && !self.disturbs_logins() {
             return;
         }
-        let is_writing = |owner: &NodeId| self.gate_open(*owner) && self.key_of(*owner) == victim;
+        let uses_it = |owner: NodeId| self.disks_in_role(owner, DiskRole::Active).contains(disk);
+        let is_writing = |owner: &NodeId| self.gate_open(*owner) && self.key_of(*owner) == victim && uses_it(*owner);
         let writer = victim.owner(CLUSTER).map(|(owner, _)| owner).filter(is_writing);
         let Some((nexus, key)) = self.disks[disk].target.registrations().find(|(_, key)| *key == victim) else {
             return;
