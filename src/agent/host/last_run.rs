@@ -30,7 +30,7 @@ pub struct LastRun {
 impl LastRun {
     /// Starts the thread.
     pub fn start(directory: &Path, node: NodeId) -> io::Result<LastRun> {
-        let file = Record { directory: directory.into(), path: directory.join(format!("member-node{node}")) };
+        let file = Record::new(directory, &format!("member-node{node}"));
         let thread = Worker::start_ordinary("last-run", move |job| {
             let done = match job {
                 Job::Read => return file.read(),
@@ -79,20 +79,24 @@ impl LastRun {
     }
 }
 
-/// The file. Its methods block. Each change is synced, because a loss of power may follow.
-struct Record {
+/// A file with a key. Its methods block. Each change is synced, because a loss of power may follow.
+pub(super) struct Record {
     directory: PathBuf,
     path: PathBuf,
 }
 
 impl Record {
-    fn read(&self) -> Option<PrKey> {
+    pub(super) fn new(directory: &Path, name: &str) -> Record {
+        Record { directory: directory.into(), path: directory.join(name) }
+    }
+
+    pub(super) fn read(&self) -> Option<PrKey> {
         let mut bytes = [0; _];
         File::open(&self.path).ok()?.read_exact(&mut bytes).ok()?;
         Some(PrKey(u64::from_be_bytes(bytes)))
     }
 
-    fn write(&self, key: PrKey) -> io::Result<()> {
+    pub(super) fn write(&self, key: PrKey) -> io::Result<()> {
         fs::create_dir_all(&self.directory)?;
         let mut file = File::create(&self.path)?;
         file.write_all(&key.0.to_be_bytes())?;
@@ -100,7 +104,7 @@ impl Record {
         File::open(&self.directory)?.sync_all()
     }
 
-    fn remove(&self) -> io::Result<()> {
+    pub(super) fn remove(&self) -> io::Result<()> {
         fs::remove_file(&self.path)?;
         File::open(&self.directory)?.sync_all()
     }

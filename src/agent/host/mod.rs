@@ -4,6 +4,7 @@ pub(crate) mod early;
 pub(super) mod failed_starts;
 pub(super) mod last_run;
 pub mod memory;
+pub(super) mod open_login;
 pub(super) mod readiness;
 pub(super) mod root_disk;
 pub(super) mod safeguards;

@@ -41,6 +41,8 @@ pub struct Source<'a> {
     pub refused_config: Option<(ConfigStamp, Why)>,
     pub config: ConfigInfo,
     pub emulated: bool,
+    /// See `OpenLoginFile::is_inherited`.
+    pub has_inherited_open_login: bool,
     pub root_disk_is_in_trouble: bool,
     pub gaps: Gaps,
     pub guards: &'a Guards,
@@ -112,6 +114,7 @@ impl Source<'_> {
             has_watchdog: reset::has_watchdog(),
         };
         let mut status = node.status(now_ms);
+        status.alarms.has_open_login |= self.has_inherited_open_login;
         // To an operator the change is pending from the moment in which the agent has accepted it.
         if let Some(held) = self.config.held
             && let Some(own) = status.nodes.iter_mut().find(|it| it.id == node.id())

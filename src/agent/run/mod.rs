@@ -23,6 +23,7 @@ use super::dlm::lockspaces::{CannotStart, Lockspaces};
 use super::dlm::plocks::PlockThread;
 use super::host::failed_starts::FailedStarts;
 use super::host::last_run::LastRun;
+use super::host::open_login::OpenLoginFile;
 use super::host::root_disk::{self, RootDisk};
 use super::host::safeguards::Safeguards;
 use super::host::sleep::Sleeper;
@@ -130,6 +131,7 @@ pub struct Agent {
     /// Set while an operator's configuration waits for its copy on the quorum disk: the end of that wait.
     config_held_until_ms: Option<u64>,
     last_run: LastRun,
+    open_login: OpenLoginFile,
     failed_starts: FailedStarts,
     event_log: Box<EventLog>,
     operator: Operator,
@@ -207,6 +209,7 @@ impl Agent {
         let probes = Probes::start(cluster.qdisk.as_ref(), emulate.as_deref())?;
         let hooks = Hooks::start(&cluster, node, directory)?;
         let last_run = LastRun::start(directory, node)?;
+        let open_login = OpenLoginFile::start(directory, node)?;
         let failed_starts = FailedStarts::start(directory, node)?;
         if let Some(login) = &cluster.console.login {
             consoles.lock(login)?;
@@ -273,6 +276,7 @@ impl Agent {
             safeguards: Safeguards::start(emulate.as_deref())?,
             config_held_until_ms: None,
             last_run,
+            open_login,
             failed_starts,
             event_log: boxed(EventLog::new),
             operator: Operator::new(consoles, server, hooks, now_ms),
@@ -416,6 +420,7 @@ impl Agent {
         }
         ready |= self.config_file.poll_done(cx).is_ready();
         ready |= self.last_run.poll(cx);
+        ready |= self.open_login.poll(cx);
         ready |= self.failed_starts.poll(cx);
         if let Some(area) = &self.config_area {
             ready |= area.poll_done(cx).is_ready();

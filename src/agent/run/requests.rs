@@ -139,6 +139,7 @@ impl Agent {
             Command::Dismiss => {
                 self.operator.hooks.dismiss_failures();
                 self.installed.dismiss(self.configs.running_fingerprint());
+                self.open_login.is_inherited = false;
                 self.step(Event::Dismiss);
             }
             Command::TestAlarm => self.test_alarm(now_ms),

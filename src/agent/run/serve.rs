@@ -81,6 +81,7 @@ impl Agent {
             let restart_s = Some(clock::wall_clock_s());
             self.gossip.learn(NodeFailure { node, incarnation, last_words: None, eviction: None, restart_s });
         }
+        self.open_login.turn(self.node.alarms().has_open_login, key);
         self.record_failed_starts(now_ms);
     }
 
@@ -137,6 +138,7 @@ impl Agent {
             refused_config: self.configs.refused(now_ms).map(|(config, why)| (config, because(why))),
             config: self.config_info(),
             emulated: self.emulated,
+            has_inherited_open_login: self.open_login.is_inherited,
             root_disk_is_in_trouble: self.root_disk.is_in_trouble(now_ms),
             gaps: self.safeguards.gaps(),
             guards: &self.resources.guards,

@@ -13,7 +13,7 @@ use crate::cluster::event::{FailedStart, Settings, Withdrawals};
 use crate::cluster::leaving::Outlook;
 use crate::cluster::lockspaces::{LockspaceStatus, WaitingFor};
 use crate::cluster::policy::{flapping, outage, plan};
-use crate::cluster::requests::{Departure, NeedsReboot, RequestRefused};
+use crate::cluster::requests::{Departure, LastingAlarms, NeedsReboot, RequestRefused};
 use crate::cluster::rules::{configs, departure, disk_changes, flags, incarnation, proof, prospects, quorum};
 use crate::cluster::services::{Evidence, Overview, ServiceRefused, Supervised, glue as services};
 use crate::cluster::status::{DiskRole, Status, snapshot};
@@ -252,6 +252,11 @@ impl Node {
     /// The resource of a service that this node is starting or stopping.
     pub fn busy_resource(&self, service: ServiceId) -> Option<u8> {
         self.services.busy_resource(service)
+    }
+
+    /// The alarms that wait for an operator of this node.
+    pub fn alarms(&self) -> LastingAlarms {
+        self.alarms
     }
 
     /// The services that this node supervises.

@@ -45,6 +45,7 @@ fn threads_for_heartbeats_and_disks_have_real_time_priority() {
         of("installed", ORDINARY),
         of("last-run", ORDINARY),
         of("mounts", ORDINARY),
+        of("open-login", ORDINARY),
         of("root-disk", ORDINARY),
         of("safeguards", ORDINARY),
         of("uplink", ORDINARY),

@@ -245,6 +245,18 @@ fn status_tells_that_all_nodes_have_crashed_but_not_that_they_have_left() {
     assert_eq!(fences.matches("left no message. It started again at").count(), 2, "{fences}");
 }
 
+#[test]
+fn the_alert_of_an_open_login_outlasts_the_agent_until_it_is_dismissed() {
+    let lab = Lab::new("open-login", 2, tolerate_stalls);
+    let file = lab.dir.join("open-login-node1");
+    fs::write(&file, [1; 8]).unwrap();
+    let _agents = lab.start_all();
+    let has_alert = || lab.quorate(1, &["status", "--json"]).1.contains("open-login");
+    wait_until("the alert is raised", has_alert);
+    assert_eq!(lab.quorate(1, &["dismiss"]).0, Some(0));
+    wait_until("the alert and its file are gone", || !has_alert() && !file.exists());
+}
+
 fn incarnation(lab: &Lab, node: u8) -> u32 {
     let status: Status = quorate::api::Client::new(Some(&lab.socket(node))).report().unwrap();
     status.incarnation
