@@ -21,6 +21,13 @@ impl<const N: usize> Text<N> {
         self.0.contains(&byte)
     }
 
+    /// A formatted text, if it fits.
+    pub fn whole(text: impl Display) -> Option<Text<N>> {
+        let mut line = heapless::String::<N>::new();
+        write!(line, "{text}").ok()?;
+        Some(Text::of(line.as_bytes()))
+    }
+
     /// The beginning of a formatted text.
     pub fn written(text: impl Display) -> Text<N> {
         struct Beginning<const N: usize>(heapless::Vec<u8, N>);

@@ -23,7 +23,7 @@ use crate::base::nearest::Meant;
 use crate::base::{ConfigStamp, Key, NodeSet};
 use crate::cluster::leaving::Stay;
 use crate::cluster::requests::{Impediment, RequestRefused};
-use crate::cluster::status::{DiskRole, NodeStatus};
+use crate::cluster::status::{self, DiskRole, NodeStatus};
 use crate::config::show;
 use crate::disk::NodeFlags;
 
@@ -310,7 +310,11 @@ fn fenced(node: &NodeName, ms: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write
     let last = departures.rfind(|departure| departure.node == id && departure.since_ms >= since_ms);
     let node = WithNames(snapshot, id);
     let Some(ms) = last.and_then(|last| Some(last.activated_ms?.saturating_sub(last.since_ms))) else {
-        write!(out, "{node} is not fenced yet; waiting for {}", WithNames(snapshot, snapshot.status.waiting_for))?;
+        write!(out, "{node} is not fenced yet; waiting for ")?;
+        match snapshot.status.waiting_for {
+            status::Waiting::Nothing => out.write_str("the members to agree on its eviction")?,
+            reason => write!(out, "{}", WithNames(snapshot, reason))?,
+        }
         return Ok(Waiting);
     };
     write!(out, "{node} is fenced: after {ms} ms it was proven that it cannot write to the data disks.")?;

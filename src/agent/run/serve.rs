@@ -16,6 +16,7 @@ use crate::cluster::requests::{DEPARTURES_MAX, Departure, NoEvidence, WaitEnd};
 use crate::disk::NodeFlags;
 use crate::drv::disk::iscsi;
 use crate::drv::os::{clock, process};
+use crate::ui::messages::evidence::in_json;
 use crate::ui::messages::{Plain, WithNames};
 use crate::ui::{AgentEvent, Snapshot};
 
@@ -204,6 +205,8 @@ fn with_wait_end(failures: &[NodeFailure], gone: &Departure) -> Option<NodeFailu
     let end = gone.wait_end.filter(|end| !matches!(end, WaitEnd::Timer(NoEvidence::Off) | WaitEnd::TrustedAbort))?;
     let known = failures.iter().find(|known| (known.node, known.incarnation) == (gone.node, gone.incarnation))?;
     let Account { time_s, cause } = known.eviction.filter(|account| !account.cause.contains(b';'))?;
-    let cause = Text::written(format_args!("{cause}; {}", Plain(end)));
+    // A reason that does not fit would be cut in the middle of a word.
+    let whole = Text::whole(format_args!("{cause}; {}", Plain(end)));
+    let cause = whole.unwrap_or_else(|| Text::written(format_args!("{cause}; {}", in_json(end).0)));
     Some(NodeFailure { eviction: Some(Account { time_s, cause }), ..*known })
 }

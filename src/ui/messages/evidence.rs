@@ -12,7 +12,7 @@ impl Display for Plain<WaitEnd> {
             WaitEnd::Evidence => f.write_str("ended on evidence"),
             WaitEnd::TrustedAbort => f.write_str("ended on the trusted abort"),
             WaitEnd::Timer(why) => write!(f, "timer: {}", Plain(why)),
-            WaitEnd::OpenLogin => f.write_str("timer: the target left a login open"),
+            WaitEnd::OpenLogin => f.write_str("UNPROVEN: the target left a login open"),
         }
     }
 }
@@ -40,7 +40,7 @@ impl Display for Plain<Gap> {
             Gap::KeysChanged => "the list of sessions may be outdated",
             Gap::OtherInitiator => "the node does not use open-iscsi",
             Gap::NoPortal => "no session leads to the node's portal",
-            Gap::Unreachable => "the node's portal does not answer",
+            Gap::Unreachable => "the coordinator cannot reach the portal",
             Gap::Refused(0) => "the target offers no usable login",
             Gap::Refused(status) => return write!(f, "the target refused the login ({status:04x}h)"),
         })

@@ -157,9 +157,9 @@ pub fn advise(snapshot: &Snapshot<'_>, reason: Reason, emit: Emit<'_>) -> fmt::R
             some_nodes(snapshot, status.nodes_with(|node| !node.returned_keys.is_empty()))
         )),
         Trouble::OpenLogin => emit(format_args!(
-            "a fence has ended although the target left a login open for two minutes. Either it held writes of the \
-             fenced node for that long, or it needs a reboot. Read the target's kernel log, and check the file systems \
-             if its disk was stuck. Then run `quorate dismiss`"
+            "a fence has ended although the target left a login open for two minutes. It has held writes of the \
+             fenced node for that long, or it hangs, or its answers were dropped. Read the target's kernel log, and \
+             check the file systems if its disk was stuck. Then run `quorate dismiss`"
         )),
         Trouble::KeyLeft => emit(format_args!(
             "{}. Before the disk is used again, clear it as docs/guide/disks.md describes. Then run `quorate dismiss`",

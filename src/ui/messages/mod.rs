@@ -2,7 +2,7 @@
 
 mod disks;
 mod events;
-pub(super) mod evidence;
+pub mod evidence;
 pub(super) mod health;
 mod impediment;
 pub(crate) mod mounts;

@@ -121,7 +121,7 @@ pub const fn remedy(trouble: Trouble) -> Remedy {
             "disaster-recovery.md",
         ),
         Trouble::ViewNotActive => (
-            "Fencing takes a few seconds. If this lasts, see the \"Waiting for\" line.",
+            "Fencing usually takes seconds. If this lasts, see the \"Waiting for\" line.",
             "A failed node is not proven fenced yet, so locks and failovers wait. This normally takes seconds. It \
              takes longer if a data disk does not answer, or has another cluster's reservation key.",
             "alerts.md",
@@ -264,7 +264,7 @@ pub const fn remedy(trouble: Trouble) -> Remedy {
             "Read the target's kernel log, and then run `quorate dismiss`",
             "The target did not end a fenced node's session within two minutes. If its disk was stuck, writes may have \
              landed after the failover: run `quorate fs check` for each GFS2 file system. If it accepts no logins, \
-             reboot it.",
+             reboot it. If its log shows nothing, look for a firewall that drops its answers.",
             "alerts.md",
         ),
         Trouble::KeyLeft => (

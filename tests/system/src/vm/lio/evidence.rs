@@ -226,7 +226,7 @@ fn dead_portal(story: &Story, watch: &Watch<'_>, _: &Run) -> Result<()> {
     for (_, node) in watch.lab.nodes() {
         node.line()?.wait_for_line("Failing path", 0, BOOT_WITHIN)?;
     }
-    takes_the_timer(story, watch, "portal does not answer")
+    takes_the_timer(story, watch, "cannot reach the portal")
 }
 
 fn takes_the_timer(story: &Story, watch: &Watch<'_>, reason: &str) -> Result<()> {
