@@ -12,6 +12,8 @@
 //! | `config`, `config-file` | the configuration on the quorum disk, and the file that an operator named |
 //! | `heuristic0` ..., `hook0` ... | one heuristic, one hook |
 //! | `login` | hashes of typed passwords |
+//! | `iscsi-login` | logins that end a fenced node's sessions (`storage::logins`) |
+//! | `last-run`, `failed-starts`, `open-login` | the files that outlast a reboot (`host`) |
 //! | `lockspaces`, `uevents` | lockspaces of the kernel's DLM (`dlm::lockspaces`) |
 //! | `mounts` | reads the mount table, for the file systems of /etc/fstab (`workload::watcher`) |
 //! | `plocks` | POSIX locks: the kernel's requests, and frames on a port of their own |

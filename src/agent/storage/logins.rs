@@ -44,7 +44,7 @@ impl Logins {
             let attempt = run(&job, &|| theirs.load(Ordering::Relaxed) == job.login.question);
             (job.login, attempt)
         };
-        let thread = (!is_emulated).then(|| Worker::start("login", work)).transpose()?;
+        let thread = (!is_emulated).then(|| Worker::start("iscsi-login", work)).transpose()?;
         Ok(Logins { thread, wanted, waiting: None, answer: None })
     }
 
