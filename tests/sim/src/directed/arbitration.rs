@@ -192,8 +192,8 @@ fn describe(world: &World, all: NodeSet) -> String {
 /// All nodes reach the qdisk and all scores are good. More votes win, then the side of the coordinator, then the lowest
 /// node id.
 ///
-/// F32: A partition silences many at one moment, and their echoes run out one after the other: the coordinator of the
-/// weaker side evicted those that it missed first, while it counted the rest as its own side.
+/// F32: A partition silences many at one moment, and their echoes run out one after the other. The coordinator of the
+/// weaker side must not evict those that it misses first, while it counts the rest as its own side.
 pub(super) fn s1_stronger_side_survives() {
     play(
         "
@@ -297,8 +297,8 @@ pub(super) fn s4_score_ranks_but_never_resets() {
 
 /// A cut in one direction counts as a cut: no node stays with a side that does not hear it.
 ///
-/// F34: A coordinator that is heard and hears no other node was followed by the stronger side while it gave that side a
-/// fencing delay, and then evicted it whole.
+/// F34: The stronger side must not follow a coordinator that is heard and hears no other node. That coordinator would
+/// give the side a fencing delay, and then evict it whole.
 pub(super) fn s5_one_way_cuts_end_like_others() {
     play(
         "

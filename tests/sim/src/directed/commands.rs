@@ -468,7 +468,7 @@ pub(super) fn truth_shutdown_fails_no_start() {
     assert!(!troubles.contains(Trouble::Standby) && !troubles.contains(Trouble::ServiceFault));
 }
 
-/// PLACE: restarts that never bring the service back add up, even if they take longer than the window (seed 9400023).
+/// PLACE: restarts that never bring the service back add up, even if they take longer than the window.
 pub(super) fn place_slow_crash_loop_fails_over() {
     let mut world = shipped(2, true, &[ServiceSpec { restarts: 3, restart_window_ms: 5_000, ..web(&[2, 1]) }]);
     world.add_defect(Defect::Crashes, set(&[2]), DAEMON, FOREVER);

@@ -28,7 +28,7 @@ fn is_registered(world: &World, node: NodeId) -> bool {
 }
 
 /// F19: the coordinator reads the keys before a member registers, and learns of that registration before the reply
-/// arrives. The reply lacks the key, and all nodes were told to register again although nothing had been lost.
+/// arrives. The reply lacks the key, but nothing is lost, so no node may be told to register again.
 pub(super) fn f19_old_key_list_is_no_lost_registration() {
     let mut world = World::new(Options { trace: true, ..Options::calm(2, false) });
     let (leader, member) = (node(1), node(2));
@@ -52,8 +52,8 @@ pub(super) fn f19_old_key_list_is_no_lost_registration() {
 }
 
 /// F20: one disk lost its registrations, and a member that cannot reach it keeps the re-registration order pending. A
-/// node joins, then another disk loses its registrations, and the new node was included in the order for both disks. It
-/// is evicted next. On the first disk its key was never lost, so it must not register there again.
+/// node joins, then another disk loses its registrations. The order must not include the new node for both disks: it is
+/// evicted next, and on the first disk its key was never lost, so it must not register there again.
 pub(super) fn f20_open_order_is_not_extended_to_other_disks() {
     let mut world = World::new(Options {
         target_persists: false,
@@ -89,8 +89,8 @@ pub(super) fn f20_open_order_is_not_extended_to_other_disks() {
     check_recovery(world);
 }
 
-/// F21: a member has registered again as ordered, and the target loses the registration once more. The member kept
-/// reporting its key, and was evicted because it was missing.
+/// F21: a member has registered again as ordered, and the target loses the registration once more. The member must stop
+/// reporting its key, or it would be evicted because the key is missing.
 pub(super) fn f21_key_lost_again_is_not_reported() {
     let (mut world, order) = on_forgetful_targets(2, 1, true);
     let (leader, member) = (order[0], order[1]);
@@ -114,8 +114,8 @@ pub(super) fn f21_key_lost_again_is_not_reported() {
     check_recovery(world);
 }
 
-/// F21: an outside initiator holds a reservation of another type. A node that had registered tried to reserve, read the
-/// cause of the conflict and tried again, in a busy loop.
+/// F21: an outside initiator holds a reservation of another type. A node that has registered tries to reserve, and
+/// reads the cause of the conflict. It must not try again in a busy loop.
 pub(super) fn f21_foreign_reservation_causes_no_busy_loop() {
     let mut world = world(2, &[1]);
     world.reserve_from_outside_initiator(0, WRITE_EXCLUSIVE);
@@ -233,8 +233,8 @@ pub(super) fn f26_report_is_answered_once() {
 const DRAIN: u64 = quorate::config::defaults::QUEUED_WRITES_MS as u64 * MS;
 
 /// A power cut of all machines on LIO, whose initiators return with new session names. The removal of the earlier
-/// incarnations' keys used to revoke write access from all nodes but the reservation holder, and then no node could
-/// fence the holder.
+/// incarnations' keys must not leave only the reservation holder with write access, since no node could then fence the
+/// holder.
 pub(super) fn f50_all_nodes_write_and_fence_after_power_cut() {
     let options = Options { personality: Personality::Lio, ..Options::calm(5, true) };
     let mut world = World::new(Options { trace: std::env::var_os("SIM_TRACE").is_some(), ..options });
@@ -323,7 +323,7 @@ pub(super) fn f50_lone_holder_waits_for_another_node() {
 /// another node, which removes that earlier key. The new registration loses write access with it, so the node must
 /// remove it and register again.
 ///
-/// F51: The same for a coordinator that registered beside the key of its earlier incarnation, and left the fence to
+/// F51: The same for a coordinator that registers beside the key of its earlier incarnation, and leaves the fence to
 /// another node.
 pub(super) fn f51_registration_without_access_is_renewed() {
     let options = Options { personality: Personality::Lio, ..Options::calm(3, true) };
@@ -347,8 +347,8 @@ pub(super) fn f51_registration_without_access_is_renewed() {
 /// After a power cut of all nodes on LIO, an operator releases the reservation and another node takes it. Whichever key
 /// had held it before, and whether or not sessions keep their names, no node may lose its access or reset.
 ///
-/// F63: On LIO a member lost its access when an operator released the reservation. It stayed a member, although the
-/// shared LUN refused its slot and its data.
+/// F63: On LIO the release can cost a member its access. It would stay a member, although the shared LUN refuses its
+/// slot and its data.
 pub(super) fn f53_release_by_hand_costs_no_node_its_access() {
     for seed in 0..24 {
         let (new_session_at_boot, shares_lun, unreserved) = (seed % 2 == 0, seed / 2 % 2 == 0, seed / 4 % 2 == 0);

@@ -1,6 +1,6 @@
-//! The counterexamples that shaped the protocol. Each scenario steers a cluster into the situation in which an earlier
-//! version of the rules failed, and continues from there; the checkers would detect the old outcome. Each scenario is a
-//! test (tests/directed.rs), and `cargo xtask sim --mutants` runs them against the mutants.
+//! The counterexamples that justify the protocol's rules. Each scenario steers a cluster into a situation in which
+//! weaker rules fail, and continues from there; the checkers would detect that failure. Each scenario is a test
+//! (tests/directed.rs), and `cargo xtask sim --mutants` runs them against the mutants.
 
 use crate::queue::{MS, Micros, S};
 use crate::{Accident, Options, World};

@@ -138,8 +138,8 @@ pub(super) fn e4_node_without_its_disk_is_not_dead() {
 
 /// Each kind of accident, across many cluster configurations.
 ///
-/// F57: A copy whose disks were attached late, or whose original was paused for a moment, chose an incarnation, and the
-/// original reset.
+/// F57: A copy whose disks are attached late, or whose original is paused for a moment, must not choose an incarnation,
+/// or the original would reset.
 pub(super) fn e5_accidents_reset_no_node() {
     Accident::ALL.into_iter().for_each(check_accident);
     // Only in this world must a node test its own link again before it evicts another one.
@@ -170,8 +170,8 @@ pub(super) fn e6_bouncing_disk_path_evicts_no_node() {
 
 /// After a long silence one node reaches the router before the others. They get `HOLD_DOWN_MS` to follow, and no more.
 ///
-/// F58: After an outage of all, the first node whose switch port returned, or whose disk path returned twice, evicted
-/// the others.
+/// F58: After an outage of all, the first node whose switch port returns, or whose disk path returns twice, must not
+/// evict the others.
 pub(super) fn e7_switch_that_returns_port_by_port_resets_no_node() {
     for (nodes, first, others_follow) in [(2, 1, true), (2, 2, true), (3, 1, true), (5, 4, true), (3, 2, false)] {
         let mut world = World::new(behind_a_switch(nodes));
@@ -195,8 +195,8 @@ pub(super) fn e7_switch_that_returns_port_by_port_resets_no_node() {
 
 /// The network recovers when some peers have timed out and others have not yet.
 ///
-/// F60: A switch was silent for about one suspect time. The coordinator lost one peer, heard the others just in time,
-/// and evicted that one.
+/// F60: A switch is silent for about one suspect time. The coordinator loses one peer and hears the others just in
+/// time. It must not evict that one.
 pub(super) fn e8_silence_of_one_suspect_time_resets_no_node() {
     for (qdisk, seed) in [true, false].into_iter().flat_map(|qdisk| (1..=6).map(move |seed| (qdisk, seed))) {
         let mut formed =
@@ -228,8 +228,8 @@ pub(super) fn e8_silence_of_one_suspect_time_resets_no_node() {
 /// The strongest of three partitions has waited for the network. Its coordinator then evicts the others, and no member
 /// competes with it.
 ///
-/// F61: A member noticed its isolation only when its turn had come, and then proposed before the grace period and its
-/// coordinator's wait were over.
+/// F61: A member that notices its isolation only when its turn has come would propose before the grace period and its
+/// coordinator's wait are over.
 pub(super) fn e9_coordinator_acts_first_after_a_wait() {
     for seed in 1..=8 {
         let mut world = World::new(Options { seed, ..behind_a_switch(7) });
@@ -272,7 +272,7 @@ pub(super) fn e10_repeated_disk_failures_delay_an_eviction_once() {
 /// Two of three nodes die at the same moment, which may be any moment. Once their slots have stopped changing, the
 /// survivor has no reason to blame its network.
 ///
-/// F69: The slots still looked alive when the peers were lost, and the grace period that this began ran to its end.
+/// F69: The slots still look alive when the peers are lost. The grace period that this begins must not run to its end.
 pub(super) fn e11_dead_majority_gets_no_grace_period() {
     for seed in 1..=12 {
         let (mut world, leader, others) = all_in(Options { seed, ..behind_a_switch(3) });

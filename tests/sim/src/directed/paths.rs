@@ -13,8 +13,8 @@ fn three() -> (World, NodeId, [NodeId; 2]) {
     (world, leader, [others[0], others[1]])
 }
 
-/// F33: the target unmaps the data disk for a moment. From then on all nodes treated it as a disk without reservations,
-/// and no node could fence when another one died later.
+/// F33: the target unmaps the data disk for a moment. If the nodes treated it as a disk without reservations from then
+/// on, none could fence when another one dies later.
 pub(super) fn f33_remapped_lun_is_used_again() {
     let (mut world, leader, [victim, other]) = three();
     world.unmap_disk(0, world.now() + 3 * S);
@@ -30,8 +30,8 @@ pub(super) fn f33_remapped_lun_is_used_again() {
     check_recovery(world);
 }
 
-/// F35: the coordinator has lost its data disk for some time when another node dies. It still claimed the fence for
-/// itself, and `fence_timeout_ms` passed before a node with access to the disk could begin.
+/// F35: the coordinator has lost its data disk for some time when another node dies. It must not claim the fence for
+/// itself, or `fence_timeout_ms` would pass before a node with access to the disk could begin.
 pub(super) fn f35_coordinator_without_data_disk_delegates_fence() {
     let (mut world, leader, [victim, other]) = three();
     world.hang_disk(leader, 0, world.now() + 300 * S);

@@ -1,5 +1,5 @@
-//! Situations in which a node waited forever or repeated the same request forever (F1 to F5), and paused nodes, such as
-//! VMs during a migration or a snapshot.
+//! Situations in which a node could wait forever or repeat the same request forever (F1 to F5), and paused nodes, such
+//! as VMs during a migration or a snapshot.
 
 use quorate::base::Incarnation;
 use quorate::config::TIMING;
@@ -7,8 +7,8 @@ use quorate::config::TIMING;
 use super::*;
 
 /// F1: a member is excluded by a proposal that may have been committed, and its proposer has died. A later incarnation
-/// of the proposer is reachable but knows nothing of the proposal. While the member waited for its answer, it proposed
-/// in vain, and the cluster never recovered.
+/// of the proposer is reachable but knows nothing of the proposal. The member must not wait for its answer, or it would
+/// propose in vain, and the cluster would never recover.
 pub(super) fn f1_proposal_of_dead_incarnation_does_not_block() {
     let mut world = world(2, &[1, 2]);
     reach(&mut world, "both are members", |world| world.all_in(set(&[1, 2])));
@@ -30,7 +30,7 @@ pub(super) fn f1_proposal_of_dead_incarnation_does_not_block() {
 }
 
 /// F2: a target loses its registrations after the coordinator has read the keys and before it reserves. The conflict
-/// requires another read of the keys, but the proof only retried the reservation, forever.
+/// requires another read of the keys, or the proof would retry the reservation forever.
 pub(super) fn f2_registrations_lost_during_proof_are_read_again() {
     let mut world = World::new(Options { target_persists: false, ..Options::calm(2, true) });
     reach(&mut world, "both are members", |world| world.all_in(set(&[1, 2])));
@@ -47,8 +47,8 @@ pub(super) fn f2_registrations_lost_during_proof_are_read_again() {
     check_recovery(world);
 }
 
-/// F3: a target loses its registrations, and there is no quorum to order new ones. Each reply made the node ask again
-/// whether its key was registered for its I_T nexus.
+/// F3: a target loses its registrations, and there is no quorum to order new ones. The node must not ask again after
+/// each reply whether its key is registered for its I_T nexus.
 pub(super) fn f3_lost_key_is_not_checked_endlessly() {
     let mut world = World::new(Options { target_persists: false, ..Options::calm(3, false) });
     reach(&mut world, "all are members", |world| world.all_in(set(&[1, 2, 3])));
@@ -63,7 +63,7 @@ pub(super) fn f3_lost_key_is_not_checked_endlessly() {
 }
 
 /// F4: a target loses its registrations between a REGISTER and the following RESERVE. LIO answers the RESERVE of an
-/// unregistered initiator with NOT READY, and the node repeated it forever.
+/// unregistered initiator with NOT READY. The node must read the keys, or it would repeat the RESERVE forever.
 pub(super) fn f4_reserve_refused_as_not_ready_reads_keys() {
     let options = Options { target_persists: false, personality: Personality::Lio, ..Options::calm(2, true) };
     let mut world = World::new(options);
@@ -78,7 +78,7 @@ pub(super) fn f4_reserve_refused_as_not_ready_reads_keys() {
 }
 
 /// F5: the qdisk is formatted while a view that counts it waits for its activation. The new disk cannot confirm that
-/// view, and the coordinator waited for it forever. The nodes have a quorum for a view without the disk.
+/// view, so the coordinator must not wait for it. The nodes have a quorum for a view without the disk.
 pub(super) fn f5_qdisk_replaced_before_activation_is_dropped() {
     let mut world = World::new(Options { trace: true, ..Options::calm(2, true) });
     reach(&mut world, "the proof is complete", |world| world.story().iter().any(|line| line.contains("Proven")));
@@ -88,7 +88,7 @@ pub(super) fn f5_qdisk_replaced_before_activation_is_dropped() {
 }
 
 /// F52, F55: the qdisk is formatted under a running cluster, and the sectors of a member's slot are bad. That member
-/// does not write there before a view without the disk is committed, and no node proposed such a view.
+/// does not write there before a view without the disk is committed, so some node must propose such a view.
 pub(super) fn f52_new_qdisk_with_bad_slot_is_dropped() {
     [node(1), node(2)].into_iter().for_each(new_qdisk_with_bad_slot);
 }
@@ -109,8 +109,8 @@ fn new_qdisk_with_bad_slot(damaged: NodeId) {
     check_recovery(world);
 }
 
-/// F36: all scores fall below `min_score`. The coordinator stops counting the qdisk, but the members continued to count
-/// it through the coordinator.
+/// F36: all scores fall below `min_score`. The coordinator stops counting the qdisk, and the members must not continue
+/// to count it through the coordinator.
 pub(super) fn f36_members_count_qdisk_only_with_coordinator() {
     let mut world = world(3, &[1, 2, 3]);
     let all = set(&[1, 2, 3]);
@@ -123,8 +123,8 @@ pub(super) fn f36_members_count_qdisk_only_with_coordinator() {
     check_recovery(world);
 }
 
-/// F39: each qdisk command takes seconds. A promise must be on the slot before it is given, and proposers gave up
-/// before that. Even with all nodes present there was no consensus, although there would have been without the disk.
+/// F39: each qdisk command takes seconds. A promise must be on the slot before it is given, so proposers must wait that
+/// long. Otherwise there would be no consensus even with all nodes present, although there is without the disk.
 pub(super) fn f39_slow_qdisk_does_not_prevent_agreement() {
     let mut world = world(3, &[1, 2, 3]);
     let all = set(&[1, 2, 3]);
@@ -141,7 +141,7 @@ pub(super) fn f39_slow_qdisk_does_not_prevent_agreement() {
 }
 
 /// F40: network and qdisk are lost and recover together. The disk is read before any peer is heard, and the first node
-/// to read it evicted peers that were about to be heard again.
+/// to read it must not evict peers that are about to be heard again.
 pub(super) fn f40_returning_nodes_are_not_evicted() {
     let mut world = world(5, &[1, 2, 3, 4, 5]);
     let all = set(&[1, 2, 3, 4, 5]);
@@ -170,8 +170,8 @@ pub(super) fn f40_returning_nodes_are_not_evicted() {
     check_recovery(world);
 }
 
-/// F47: the Azure host answers PREEMPT AND ABORT with a generic error. The node mistook that for a failing path and
-/// repeated the probe forever.
+/// F47: the Azure host answers PREEMPT AND ABORT with a generic error. The node must not mistake that for a failing
+/// path, or it would repeat the probe forever.
 pub(super) fn f47_unanswered_probe_blocks_no_node() {
     let options = Options { target_aborts: false, personality: Personality::Azure, ..Options::calm(2, true) };
     let mut world = World::new(options);
@@ -198,8 +198,8 @@ fn incarnations(world: &World, nodes: NodeSet) -> Vec<Option<Incarnation>> {
 }
 
 /// F48: a host pauses one VM, several at once or one after the other, or their network, for 3 s each, at any moment
-/// between two heartbeats and two reads of the qdisk. No node may be evicted. A node that had just been paused itself
-/// mistook its own pause for the silence of others.
+/// between two heartbeats and two reads of the qdisk. No node may be evicted. A node that has just been paused itself
+/// must not mistake its own pause for the silence of others.
 pub(super) fn f48_pause_of_three_seconds_evicts_no_node() {
     // A node that has just regained the quorum disk waits before it evicts, so the test is repeated without one, where
     // nothing hides a wrong suspicion.
@@ -255,8 +255,8 @@ fn pause_nodes(qdisk: bool) {
     check_recovery(world);
 }
 
-/// F49: the coordinator dies, and a member is paused just as the next coordinator collects promises. The member was
-/// excluded from the view after half a suspect time, although no node suspected it.
+/// F49: the coordinator dies, and a member is paused just as the next coordinator collects promises. No node suspects
+/// the member, so it must not be excluded from the view after half a suspect time.
 pub(super) fn f49_node_paused_during_prepare_stays_member() {
     let (mut world, leader, others) = on_real_hosts(true);
     let left: NodeSet = others.into_iter().collect();
@@ -273,7 +273,7 @@ pub(super) fn f49_node_paused_during_prepare_stays_member() {
 }
 
 /// F52: a node is paused while another one is, and again soon after. The frames queued in its socket during the first
-/// pause were replies to earlier messages, so its own pause counted as the silence of the other node.
+/// pause are replies to earlier messages. They must not make its own pause count as the silence of the other node.
 pub(super) fn f52_own_pause_is_not_silence_of_others() {
     let all = set(&[1, 2, 3]);
     for late in (0..600).step_by(50) {

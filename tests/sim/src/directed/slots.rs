@@ -73,7 +73,7 @@ pub(super) fn q1_promise_not_on_disk_may_be_lost() {
 /// B7: while a slot write is overdue, no other command is sent to the disk, and no node resets because of it. Once
 /// executed, the late write is the newest copy, and the next write must not overwrite it.
 ///
-/// F6: A slot write that was late but good was repeated over its own copy, which held the newest ballot.
+/// F6: A slot write that is late but good must not be repeated over its own copy, which holds the newest ballot.
 pub(super) fn q2_no_command_while_slot_write_is_overdue() {
     let mut world = together(3);
     let late = node(2);
@@ -134,9 +134,9 @@ pub(super) fn q4_unreadable_own_slot_waits_for_view_without_disk() {
     check_recovery(world);
 }
 
-/// F56: a node is about to repair the slot of an absent one, which starts at that moment. The repair replaced the
-/// owner's first writes, so its promise reached the disk and then vanished. The owner does not rely on anything it
-/// writes meanwhile.
+/// F56: a node is about to repair the slot of an absent one, which starts at that moment. The repair can replace the
+/// owner's first writes, so that a promise reaches the disk and then vanishes. So the owner does not rely on anything
+/// it writes meanwhile.
 pub(super) fn f56_owner_waits_while_others_repair_its_slot() {
     let mut world = together(2);
     let (other, owner) = (node(1), node(2));
@@ -228,8 +228,8 @@ pub(super) fn q7_new_disk_counts_once_adopted() {
 /// an earlier incarnation. The node continues from that slot. When the path is restored, the node must recognise its
 /// own earlier writes.
 ///
-/// F7: A path that led to another disk and back took the slot's sequence back, and the node took its own writes for a
-/// clone's.
+/// F7: A path that leads to another disk and back takes the slot's sequence back. The node must not take its own writes
+/// for a clone's.
 pub(super) fn q9_redirected_path_is_no_clone() {
     let mut world = together(2);
     let misled = node(2);
@@ -251,8 +251,8 @@ pub(super) fn q9_redirected_path_is_no_clone() {
     check_recovery(world);
 }
 
-/// F23: a machine is restored from a snapshot, and its reads fail while its writes succeed. Its second write overwrote
-/// the other copy, the last evidence of its later incarnation.
+/// F23: a machine is restored from a snapshot, and its reads fail while its writes succeed. It must read its slot
+/// between two writes, or the second would overwrite the other copy, the last evidence of its later incarnation.
 pub(super) fn f23_own_slot_is_read_between_writes() {
     let trace = std::env::var_os("SIM_TRACE").is_some();
     let mut world = World::new(Options { trace, faults_for: 1_000 * S, ..Options::calm(2, true) });

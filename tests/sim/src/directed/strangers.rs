@@ -117,7 +117,7 @@ pub(super) fn o7_repeatedly_failing_node_is_kept_out() {
 /// O6: a forged key has the highest incarnation that a view adopts, so its node has to take an implausible one. After a
 /// power cut only the views on the qdisk remember the key.
 ///
-/// F59: A made-up key with incarnation 0xfeffffff was adopted, and every later incarnation of its node was evicted as
+/// F59: A made-up key with incarnation 0xfeffffff is adopted. The later incarnations of its node must not be evicted as
 /// implausible.
 pub(super) fn o6_highest_plausible_key_excludes_no_node() {
     let (mut world, _, [named, _]) = three_members();
@@ -140,8 +140,8 @@ pub(super) fn o6_highest_plausible_key_excludes_no_node() {
 
 /// O6: a member's key disappears between READ KEYS and READ FULL STATUS.
 ///
-/// F62: A foreign key and that of a member disappeared between READ KEYS and READ FULL STATUS. The two answers together
-/// passed as a proof, although neither did alone.
+/// F62: A foreign key and that of a member disappear between READ KEYS and READ FULL STATUS. The two answers must not
+/// pass as a proof together, since neither does alone.
 pub(super) fn o6_keys_that_change_during_the_proof_are_read_again() {
     let (mut world, leader, [victim, other]) = three_members();
     world.set_foreign_initiator(0, true);
