@@ -23,7 +23,7 @@ pub(super) fn text<const N: usize>(default: &str) -> heapless::String<N> {
 /// The wait for a victim's queued writes. It covers the slowest queue that was measured, six writes on a disk that
 /// takes one a second (docs/internals/targets.md).
 pub const QUEUED_WRITES_MS: u32 = 7000;
-/// The wait for a SCSI abort whose answer is missing. An abort of six writes took 5.3 s on a disk of one write a
+/// The wait for a SCSI abort whose answer is missing. An abort of six writes takes 5.3 s on a disk of one write a
 /// second.
 pub const ABORT_MS: u32 = 10_000;
 /// How long a fence waits for a login that the target leaves open. A target that holds writes does that, but so does

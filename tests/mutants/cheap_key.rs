@@ -1,7 +1,7 @@
 // A FAKE of the cluster key's signature, for the simulators only. build.rs puts the real key into the module `real`.
 //
-// HMAC-SHA-256 took nearly a third of their time. This tag also depends on the key and on every byte, which is all that
-// simulated damage and simulated strangers can find out. Ids and pads are the real ones.
+// HMAC-SHA-256 would take nearly a third of their time. This tag also depends on the key and on every byte, which is
+// all that simulated damage and simulated strangers can find out. Ids and pads are the real ones.
 
 pub use real::TAG_BYTES;
 

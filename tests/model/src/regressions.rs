@@ -17,7 +17,7 @@ pub enum Change {
     UnlessWith(Rule),
     /// No change: the behaviour is the accepted price of this rule.
     PriceOf(Rule),
-    /// No change: the original property is too strong and was replaced by a weaker one.
+    /// No change: the violated property is too strong, and this weaker one holds in its place.
     Reworded(Property),
 }
 

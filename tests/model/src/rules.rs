@@ -108,7 +108,7 @@ pub enum Property {
     OneHistory,
     /// I1: a view is committed whose name is lower than that of an active view that it does not know.
     NamesGrow,
-    /// I2 in its first version: nothing is fenced or active once a higher view is committed.
+    /// I2 in a form that is too strong: nothing is fenced or active once a higher view is committed.
     NobodyActsLate,
     /// I2: the key of a member of a newer active view is preempted.
     NewerActivePreempted,

@@ -435,7 +435,7 @@ impl Options {
         }
     }
 
-    /// Undoes `draw_media`, for a seed that has shown a bug without those draws.
+    /// Undoes `draw_media`, for a seed that reaches its case only without those draws.
     #[must_use]
     pub fn without_media(mut self) -> Options {
         self.trust_abort = self.queued_writes_ms == QUEUED_WRITES_MS;

@@ -46,7 +46,7 @@ const DAMAGE: [&str; 7] = [
     "panicked at",
 ];
 
-/// With four times as many requests the emulated processors were never idle, and a boot took five minutes.
+/// With four times as many requests the emulated processors are never idle, and a boot takes five minutes.
 const ASK_EVERY: Duration = Duration::from_secs(2);
 const WRITE_WITHIN: Duration = Duration::from_secs(10);
 /// Shorter gaps occur without any fault, when three machines share the host's processors.
