@@ -461,6 +461,8 @@ pub enum LockspaceWait {
     Report(NodeSet),
     /// These evicted nodes must be off, since the file system reaches beyond the data disks.
     Off(NodeSet),
+    /// These nodes must have a link to each other, or one of them must be evicted.
+    Link(NodeSet),
     /// This node's kernel.
     Kernel,
     /// An instruction from the coordinator, whose status says more.

@@ -54,6 +54,7 @@ fn waits_for(node: &Node, lockspace: &LockspaceStatus, waits: Option<WaitingFor>
         Some(WaitingFor::Reports(nodes)) => return Some(LockspaceWait::Report(nodes)),
         Some(WaitingFor::ToStop(nodes)) => return Some(LockspaceWait::ToStop(nodes)),
         Some(WaitingFor::ToStart(nodes)) => return Some(LockspaceWait::ToStart(nodes)),
+        Some(WaitingFor::Link(nodes)) => return Some(LockspaceWait::Link(nodes)),
         Some(WaitingFor::Quorum) => return Some(LockspaceWait::Quorum),
         Some(WaitingFor::Activation) => return Some(LockspaceWait::Activation),
         None => {}

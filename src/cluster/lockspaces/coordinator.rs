@@ -18,6 +18,9 @@ const ALL_PAGES: u16 = u16::MAX >> (u16::BITS - PAGES_MAX as u32);
 /// Orders to send: the receivers, the change, the lockspace, and the order. At most one for each lockspace.
 pub type Orders = Vec<(NodeSet, Change, LockspaceName, LockspaceOrder), LOCKSPACES_MAX>;
 
+/// Given some nodes, those of them that lack a link to another one of them.
+pub type UnlinkedEnds<'a> = &'a dyn Fn(NodeSet) -> NodeSet;
+
 /// The lockspaces of all members. Empty when a view begins, and then filled by the reports of the members.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct LockspaceCoordinator {
@@ -82,6 +85,8 @@ pub enum WaitingFor {
     Activation,
     /// These nodes have not started, or not left.
     ToStart(NodeSet),
+    /// These nodes lack a link to each other.
+    Link(NodeSet),
 }
 
 impl LockspaceCoordinator {
@@ -164,7 +169,7 @@ impl LockspaceCoordinator {
     }
 
     /// Takes every step that is possible now, and adds the resulting orders to `orders`.
-    pub fn poll(&mut self, state: &NodeState<'_>, orders: &mut Orders) {
+    pub fn poll(&mut self, state: &NodeState<'_>, unlinked: UnlinkedEnds<'_>, orders: &mut Orders) {
         if self.view != state.view.id || !self.unreported(state).is_empty() {
             return;
         }
@@ -172,7 +177,7 @@ impl LockspaceCoordinator {
             let Some(lockspace) = place else { continue };
             if lockspace.nodes().is_empty() {
                 *place = None;
-            } else if lockspace.poll(state, &mut self.number)
+            } else if lockspace.poll(state, unlinked, &mut self.number)
                 && let Some(order) = lockspace.order(self.view)
             {
                 // Cannot overflow: it has one entry per lockspace.
@@ -192,17 +197,25 @@ impl LockspaceCoordinator {
     }
 
     /// Why the change of a lockspace waits; `None` if there is no change.
-    pub fn waiting_for(&self, state: &NodeState<'_>, name: LockspaceName) -> Option<WaitingFor> {
+    pub fn waiting_for(
+        &self,
+        state: &NodeState<'_>,
+        unlinked: UnlinkedEnds<'_>,
+        name: LockspaceName,
+    ) -> Option<WaitingFor> {
         let lockspace = self.lockspaces.iter().flatten().find(|lockspace| lockspace.name == name)?;
         let unreported = self.unreported(state);
+        let ends = unlinked(lockspace.staying());
         match lockspace.step {
             _ if !unreported.is_empty() => Some(WaitingFor::Reports(unreported)),
+            Step::Idle if state.quorate && !ends.is_empty() && !lockspace.is_stable() => Some(WaitingFor::Link(ends)),
             Step::Idle => None,
             Step::Stopping { number } => {
                 let running = lockspace.nodes().without(lockspace.stopped_for(number));
                 Some(match state.active {
                     _ if !running.is_empty() => WaitingFor::ToStop(running),
                     false => WaitingFor::Activation,
+                    true if state.quorate && !ends.is_empty() => WaitingFor::Link(ends),
                     true => WaitingFor::Quorum,
                 })
             }
@@ -252,14 +265,22 @@ impl Lockspace {
         self.reports().map(|(node, _)| node).collect()
     }
 
+    /// Those of them that do not wait to leave.
+    fn staying(&self) -> NodeSet {
+        self.reports().filter(|(_, report)| !report.leaving).map(|(node, _)| node).collect()
+    }
+
     /// Nodes that have stopped for this change.
     fn stopped_for(&self, number: u32) -> NodeSet {
         self.reports().filter(|(_, report)| report.stopped == number).map(|(node, _)| node).collect()
     }
 
     /// Takes every step that is possible now. Returns whether there is a new order.
-    fn poll(&mut self, state: &NodeState<'_>, number: &mut u32) -> bool {
+    fn poll(&mut self, state: &NodeState<'_>, unlinked: UnlinkedEnds<'_>, number: &mut u32) -> bool {
         let before = self.step;
+        // Across a broken link the kernels would hang in their exchange of slots. The eviction of one end would
+        // interrupt that, and all the others would have to reset (`drv::dlm::slots`).
+        let has_all_links = |lockspace: &Lockspace| unlinked(lockspace.staying()).is_empty();
         if let Step::Starting { number, .. } = self.step
             && self.unfinished().is_empty()
         {
@@ -268,7 +289,7 @@ impl Lockspace {
                 self.not_before_ms = state.now_ms + FAILED_PAUSE_MS;
             }
         }
-        if self.step == Step::Idle && !self.is_stable() && state.now_ms >= self.not_before_ms {
+        if self.step == Step::Idle && !self.is_stable() && state.now_ms >= self.not_before_ms && has_all_links(self) {
             *number += 1;
             self.step = Step::Stopping { number: *number };
         }
@@ -276,6 +297,7 @@ impl Lockspace {
             && self.stopped_for(number) == self.nodes()
             && state.active
             && state.quorate
+            && has_all_links(self)
         {
             let (mut members, mut generations) = (NodeSet::EMPTY, JoinGenerations::NONE);
             for (node, report) in self.reports().filter(|(_, report)| !report.leaving) {

@@ -2,11 +2,14 @@
 
 use heapless::Vec;
 
-use super::{KernelCommand, LocalLockspaces, LockspaceCoordinator, LockspaceStatus, NodeState, Orders, WaitingFor};
+use super::{
+    KernelCommand, LocalLockspaces, LockspaceCoordinator, LockspaceStatus, NodeState, Orders, UnlinkedEnds, WaitingFor,
+};
 use crate::base::limits::LOCKSPACES_MAX;
 use crate::base::{Change, LockspaceCommand, LockspaceError, LockspaceName, NodeId, NodeSet, ViewId};
 use crate::cluster::cx::Cx;
 use crate::cluster::event::{Action, Op, SelfFence};
+use crate::cluster::rules::prospects::unlinked_ends;
 use crate::cluster::rules::{departure, quorum};
 use crate::cluster::state::State;
 use crate::cluster::step::Step;
@@ -76,9 +79,10 @@ impl Lockspaces {
     /// The lockspaces of this node. On the coordinator, also what each pending change is waiting for.
     pub fn status(&self, cx: &Cx, state: &State) -> Vec<(LockspaceStatus, Option<WaitingFor>), LOCKSPACES_MAX> {
         let node = quorum::led_view(state).and_then(|_| node_state(cx, state));
+        let unlinked = |nodes| unlinked_ends(cx, state, nodes);
         self.lockspaces
             .status()
-            .map(|it| (it, node.and_then(|node| self.coordinator.waiting_for(&node, it.name))))
+            .map(|it| (it, node.and_then(|node| self.coordinator.waiting_for(&node, &unlinked, it.name))))
             .collect()
     }
 
@@ -139,7 +143,7 @@ impl Lockspaces {
         let Some(node) = node_state(cx, state) else { return };
         self.lockspaces.hold_unfenced(|other, incarnation| departure::may_still_run(cx, state, other, incarnation));
         if quorum::led_view(state).is_some() {
-            self.coordinate(&node, step);
+            self.coordinate(&node, &|nodes| unlinked_ends(cx, state, nodes), step);
         }
         let op = step.counters.op + 1;
         if let Some(next) = self.lockspaces.next_command(&node, op) {
@@ -174,14 +178,14 @@ impl Lockspaces {
 
     // ---- other nodes ------------------------------------------------------------------------------------------------
 
-    fn coordinate(&mut self, node: &NodeState<'_>, step: &mut Step<'_>) {
+    fn coordinate(&mut self, node: &NodeState<'_>, unlinked: UnlinkedEnds<'_>, step: &mut Step<'_>) {
         self.coordinator.follow(node.view.id);
         match self.version() {
             0 => self.coordinator.announced(node.me, node.view.id, 0),
             _ => self.lockspaces.report(node).for_each(|page| self.coordinator.reported(node.me, &page)),
         }
         let mut orders = Orders::new();
-        self.coordinator.poll(node, &mut orders);
+        self.coordinator.poll(node, unlinked, &mut orders);
         self.send_orders(&orders, node, step);
     }
 

@@ -12,7 +12,7 @@
 //!
 //! 1. *Stop* goes to all nodes that have the lockspace. A node that has stopped for a change begins no older one.
 //! 2. *Start* goes to the same nodes once every member of the view has reported its lockspaces, all nodes with this
-//!    lockspace have stopped for this change, and the view is active.
+//!    lockspace have stopped for this change, the view is active, and the new members have all links to each other.
 //!
 //! A superseded coordinator may still send orders. They name its view, and a node ignores them once it follows a later
 //! one. The new coordinator begins no change before all members have announced that they follow its view. Nodes that
@@ -25,7 +25,7 @@ mod coordinator;
 pub(super) mod glue;
 mod local;
 
-pub use coordinator::{LockspaceCoordinator, Orders, WaitingFor};
+pub use coordinator::{LockspaceCoordinator, Orders, UnlinkedEnds, WaitingFor};
 pub use local::{Activity, KernelCommand, LocalLockspaces, LockspaceStatus};
 
 use crate::base::limits::LOCKSPACES_MAX;

@@ -10,7 +10,7 @@ use crate::base::{NodeId, NodeSet};
 use crate::cluster::cx::Cx;
 use crate::cluster::event::Grade;
 use crate::cluster::rules::flags::{self, Stance};
-use crate::cluster::rules::prospects::heard_by;
+use crate::cluster::rules::prospects::{heard_by, unlinked_ends};
 use crate::cluster::rules::quorum;
 use crate::cluster::state::State;
 use crate::cluster::step::Step;
@@ -63,15 +63,6 @@ fn locking_members(cx: &Cx, state: &State) -> NodeSet {
     };
     let heard = view.members.without(state.peers.silent(view.members));
     heard.iter().filter(has_lockspaces).filter(|node| state.peers.is_member_of(cx, view, *node)).collect()
-}
-
-/// Those of these nodes that lack a link to another one of them.
-fn unlinked_ends(cx: &Cx, state: &State, nodes: NodeSet) -> NodeSet {
-    let ends_at = |node| match nodes.without(heard_by(cx, state, node)) {
-        NodeSet::EMPTY => NodeSet::EMPTY,
-        unheard => unheard.union(NodeSet::of(node)),
-    };
-    nodes.iter().map(ends_at).fold(NodeSet::EMPTY, NodeSet::union)
 }
 
 /// Those of `others` that have no link to this node, by its word or by theirs.

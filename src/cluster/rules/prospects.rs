@@ -37,6 +37,15 @@ pub fn heard_by(cx: &Cx, state: &State, node: NodeId) -> NodeSet {
     }
 }
 
+/// Those of these nodes that lack a link to another one of them.
+pub fn unlinked_ends(cx: &Cx, state: &State, nodes: NodeSet) -> NodeSet {
+    let ends_at = |node| match nodes.without(heard_by(cx, state, node)) {
+        NodeSet::EMPTY => NodeSet::EMPTY,
+        unheard => unheard.union(NodeSet::of(node)),
+    };
+    nodes.iter().map(ends_at).fold(NodeSet::EMPTY, NodeSet::union)
+}
+
 /// Two of these nodes that do not hear each other, unless a third one hears all and so could lead them.
 fn broken_link(cx: &Cx, state: &State, nodes: NodeSet) -> Option<(NodeId, NodeId)> {
     let unheard_by = |node| nodes.without(heard_by(cx, state, node)).first();

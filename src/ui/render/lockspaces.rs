@@ -83,6 +83,7 @@ const fn kind(waits: LockspaceWait) -> (&'static str, NodeSet) {
         LockspaceWait::ToStart(nodes) => ("start", nodes),
         LockspaceWait::Report(nodes) => ("report", nodes),
         LockspaceWait::Off(nodes) => ("off", nodes),
+        LockspaceWait::Link(nodes) => ("link", nodes),
         LockspaceWait::Kernel => ("kernel", NodeSet::EMPTY),
         LockspaceWait::Coordinator(node) => ("coordinator", NodeSet::of(node)),
     }
@@ -95,6 +96,7 @@ impl Display for WithNames<'_, LockspaceWait> {
             LockspaceWait::Activation => f.write_str("proof that the evicted nodes can no longer write; see `status`"),
             LockspaceWait::ToStop(nodes) => write!(f, "{} to stop it", WithNames(self.0, nodes)),
             LockspaceWait::ToStart(nodes) => write!(f, "{} to start it", WithNames(self.0, nodes)),
+            LockspaceWait::Link(nodes) => write!(f, "the link between {}; see `status`", WithNames(self.0, nodes)),
             LockspaceWait::Report(nodes) => {
                 write!(f, "{} to report whether it is in the lockspace", WithNames(self.0, nodes))
             }

@@ -130,6 +130,8 @@ pub struct Counters {
     pub writes_refused: u64,
     /// Lockspaces started by kernels.
     pub lockspace_starts: u64,
+    /// Those of them with two members that had no link. A real kernel hangs in such a recovery.
+    pub unlinked_starts: u64,
     /// The events of POSIX locks.
     pub plocks: BTreeMap<&'static str, u64>,
     /// Views that activated a new configuration.
@@ -196,6 +198,7 @@ impl Counters {
             (&mut self.writes_taken, other.writes_taken),
             (&mut self.writes_refused, other.writes_refused),
             (&mut self.lockspace_starts, other.lockspace_starts),
+            (&mut self.unlinked_starts, other.unlinked_starts),
             (&mut self.configs_agreed, other.configs_agreed),
             (&mut self.configs_taken, other.configs_taken),
         ] {

@@ -1,7 +1,7 @@
 //! Single faults of links and ports, all of them, under the judge BEST.
 
-use quorate::base::ServiceId;
 use quorate::base::directives::Verb;
+use quorate::base::{LockspaceName, ServiceId};
 use quorate::cluster::services::spec::ServiceSpec;
 
 use super::*;
@@ -89,6 +89,28 @@ pub(super) fn s7_unlinked_node_stays_out_of_a_new_term() {
     let resets = world.counters.self_fences.clone();
     wait(&mut world, 20 * S);
     assert_eq!(world.counters.self_fences, resets);
+}
+
+/// The takeover by the third node costs one end its quorum for a moment, so the lockspace has to start anew.
+pub(super) fn s7_heir_starts_no_lockspace_across_the_broken_link() {
+    let (mut world, leader, others) = all_in(Options { lockspaces: 1, ..shipped(3) });
+    world.settle();
+    assert_eq!(world.judge_break(Break::Link(leader, others[0], Way::Both)), (1, 0));
+    holds(&world);
+}
+
+/// All nodes mount a file system after the link is missed, and before one of its ends is evicted.
+pub(super) fn s7_mount_waits_for_the_eviction_of_one_end() {
+    let (mut world, leader, others) = all_in(Options { lockspaces: 1, ..shipped(3) });
+    world.settle();
+    world.cut(&others[..1], &others[1..], true);
+    let suspect = quorate::config::TIMING.suspect_ms() * MS;
+    wait(&mut world, suspect + S);
+    let extra = LockspaceName::new("extra").unwrap();
+    [leader, others[0], others[1]].into_iter().for_each(|node| world.mount(node, extra));
+    let rest: NodeSet = [leader, others[0]].into_iter().collect();
+    reach(&mut world, "the rest have mounted it", |world| rest.iter().all(|it| world.runs_lockspace(it, extra, rest)));
+    assert_eq!(world.counters.unlinked_starts, 0);
 }
 
 /// `--is-off` is refused for such a node. Here no slot shows that it runs.

@@ -198,6 +198,8 @@ macro_rules! each_directed_scenario {
             s7_node_behind_a_broken_link_counts_as_running,
             v3_force_ends_with_the_next_start,
             s7_unlinked_node_stays_out_of_a_new_term,
+            s7_heir_starts_no_lockspace_across_the_broken_link,
+            s7_mount_waits_for_the_eviction_of_one_end,
             f50_all_nodes_write_and_fence_after_power_cut,
             f50_earlier_keys_are_removed_in_any_order,
             f50_lone_holder_waits_for_another_node,

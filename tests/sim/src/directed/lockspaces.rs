@@ -187,7 +187,7 @@ fn orders_after(
 ) -> usize {
     pages.iter().for_each(|page| coordinator.reported(node(from), page));
     let mut orders = Orders::new();
-    coordinator.poll(state, &mut orders);
+    coordinator.poll(state, &|_| NodeSet::EMPTY, &mut orders);
     orders.len()
 }
 

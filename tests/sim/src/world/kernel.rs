@@ -76,8 +76,12 @@ impl World {
 
     /// Whether the kernel of this node grants the locks of all its lockspaces, with these members.
     pub(crate) fn runs_lockspaces(&self, node: NodeId, members: NodeSet) -> bool {
+        self.lockspace_names().all(|name| self.runs_lockspace(node, name, members))
+    }
+
+    pub(crate) fn runs_lockspace(&self, node: NodeId, name: LockspaceName, members: NodeSet) -> bool {
         let runs = |it: &Lockspace| it.running && it.roster.is_some_and(|roster| roster.members == members);
-        self.lockspace_names().all(|name| self.machines[node.index()].kernel.lockspaces.get(&name).is_some_and(runs))
+        self.machines[node.index()].kernel.lockspaces.get(&name).is_some_and(runs)
     }
 
     /// Unmounts all file systems before the node leaves. Those that are still being mounted follow later.
@@ -268,6 +272,9 @@ impl World {
                 lockspace.entered |= !half;
                 self.machines[node].kernel.connected = peers;
                 self.counters.lockspace_starts += 1;
+                if !self.has_all_links(roster.members) {
+                    self.counters.unlinked_starts += 1;
+                }
                 // A node without access to the disks can do no harm, whatever its kernel was told.
                 if !self.machines[node].rewound && self.can_write(node) {
                     let others = self.other_kernels(node, name);

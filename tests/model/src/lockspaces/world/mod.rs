@@ -578,7 +578,7 @@ impl World {
                 let of = &mut self.nodes[node];
                 of.lockspaces.report(&state).for_each(|page| of.lockspace_coordinator.reported(me, &page));
                 let mut orders = Orders::new();
-                of.lockspace_coordinator.poll(&state, &mut orders);
+                of.lockspace_coordinator.poll(&state, &|_| NodeSet::EMPTY, &mut orders);
                 self.send_orders(node, &orders, &state);
             }
             // Orders are repeated with every heartbeat, so at any time.

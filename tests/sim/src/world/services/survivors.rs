@@ -136,6 +136,7 @@ impl World {
         self.log(|| format!("*** {fault:?}"));
         self.counters.accidents += 1;
         let (all, before, calls) = (self.settings.nodes, self.before(fault), self.calls().len());
+        let unlinked_starts = self.counters.unlinked_starts;
         all.iter().for_each(|node| self.keep_off(node));
         self.begin_break(fault);
         let best = self.best_survivors(&before);
@@ -162,6 +163,10 @@ impl World {
             self.checker.fail("BEST", self.now, format!("{call:?} after {fault:?}"));
         }
         self.boot_the_losers(fault, survivors);
+        if self.counters.unlinked_starts > unlinked_starts {
+            // A real kernel would forget its slots, and reset at the eviction that follows.
+            self.checker.fail("BEST", self.now, format!("a lockspace was started across {fault:?}"));
+        }
         (merit.resets.0, merit.stopped.0)
     }
 
@@ -248,13 +253,18 @@ impl World {
 
     /// A view needs a quorum, and a coordinator with a link to each member. Lockspaces need all links.
     fn can_work(&self, set: NodeSet, before: &Before) -> bool {
-        let is_linked = |one, other| one == other || (self.passes(one, other) && self.passes(other, one));
-        let has_links = |node, to: NodeSet| to.iter().all(|other| is_linked(node, other));
-        let locking = set.intersection(before.with_lockspaces);
         let qdisk = self.settings.qdisk.map_or(0, |qdisk| u32::from(qdisk.votes));
         2 * (self.votes(set) + qdisk) > self.votes(self.settings.nodes) + qdisk
-            && set.iter().any(|node| has_links(node, set))
-            && locking.iter().all(|node| has_links(node, locking))
+            && set.iter().any(|node| self.has_links(node, set))
+            && self.has_all_links(set.intersection(before.with_lockspaces))
+    }
+
+    fn has_links(&self, node: NodeId, to: NodeSet) -> bool {
+        to.iter().all(|other| other == node || (self.passes(node, other) && self.passes(other, node)))
+    }
+
+    pub(in crate::world) fn has_all_links(&self, nodes: NodeSet) -> bool {
+        nodes.iter().all(|node| self.has_links(node, nodes))
     }
 
     fn merit(&self, survivors: NodeSet, before: &Before) -> Merit {
