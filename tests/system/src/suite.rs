@@ -104,6 +104,7 @@ const IN_VMS: &[(&str, Tier, &str)] = &[
     ("vm::networks", Subject, "networks --suite bookworm"),
     ("vm::life", Subject, "life"),
     ("vm::upgrade", Subject, "upgrade"),
+    ("vm::upgrade-and-back", Subject, "upgrade-and-back"),
     ("vm::newest-gfs2", Subject, "newest-gfs2"),
     ("vm::newest-service", Subject, "newest-service"),
     ("vm::growth", Subject, "growth"),

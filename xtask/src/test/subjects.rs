@@ -76,7 +76,7 @@ pub const SUBJECTS: &[Subject] = &[
     Subject {
         name: "commands",
         paths: "src/admin/ src/cli/operations/ tests/system/src/vm/life/ tests/system/src/released",
-        tests: "vm::life vm::upgrade vm::newest-gfs2 vm::newest-service",
+        tests: "vm::life vm::upgrade vm::upgrade-and-back vm::newest-gfs2 vm::newest-service",
     },
     Subject {
         name: "packages",

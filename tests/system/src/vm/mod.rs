@@ -276,6 +276,12 @@ pub const SCENARIOS: &[Scenario] = &[
         run: life::upgrade,
     },
     Scenario {
+        name: "upgrade-and-back",
+        what: "GFS2 on LVM, PostgreSQL and a hook go from the last release to this one, back, and forward, under load",
+        trials: Vec::new,
+        run: life::upgrade_and_back,
+    },
+    Scenario {
         name: "newest-gfs2",
         what: "a user with sudo-rs on Debian sid, with dracut, rust-coreutils and a devices file of LVM",
         trials: Vec::new,
