@@ -13,7 +13,7 @@ use super::context::{Context, Resource};
 use super::ext4::Superblock;
 use super::io_errors::{ErrorSources, Witness};
 use super::task::DiskWork;
-use super::{device, mount, mount_point, unit, users, xfs};
+use super::{device, mount, mount_point, parts, unit, users, xfs};
 use crate::base::service::{Fault, Outcome};
 use crate::config::service::Kind;
 use crate::drv::mount::MountTable;
@@ -71,6 +71,19 @@ impl DelegatedMount<'_> {
         Ok(())
     }
 
+    /// The block device that the source names, unless another mount accounts for it. It may be a foreign one.
+    fn named_device(&self, cx: &Context<'_>) -> Option<PathBuf> {
+        let path = device::find(&device::path_of_source(self.source))?;
+        (!mounts_of(&path).iter().any(|it| it.is_accounted_for(cx))).then_some(path)
+    }
+
+    /// Fails for a device on which no fence would stop a former owner, as a `mount` does.
+    fn require_fenced(&self, cx: &Context<'_>) -> Result<(), Fault> {
+        let Some(path) = self.named_device(cx) else { return Ok(()) };
+        device::require_fenced(&path, cx)?;
+        parts::require_fenced(&path, &self.options(cx), cx)
+    }
+
     /// mount(8) would mount a write-protected device read-only, and report success.
     fn require_writable(&self, cx: &Context<'_>) -> Result<(), Fault> {
         let Some(path) = self.device(cx).filter(|path| mount::is_write_protected(path, cx)) else { return Ok(()) };
@@ -118,11 +131,15 @@ impl Resource for DelegatedMount<'_> {
     }
 
     fn foresee(&self, cx: &Context<'_>) -> Result<(), Fault> {
+        if let Some(path) = self.named_device(cx) {
+            device::require_fenced(&path, cx)?;
+        }
         self.require_writable(cx)?;
         self.mounter.foresee(cx)
     }
 
     fn start(&self, cx: &Context<'_>) -> Result<(), Fault> {
+        self.require_fenced(cx)?;
         if let Some(path) = self.device(cx).filter(|path| mounts_of(path).is_empty()) {
             mount::require_no_writer(&path, cx)?;
             self.require_writable(cx)?;
@@ -133,6 +150,8 @@ impl Resource for DelegatedMount<'_> {
             }
         }
         self.mounter.start(cx).or_else(|fault| self.start_beside_copies(fault, cx))?;
+        // A unit waits for its device, which may not have been there before.
+        self.require_fenced(cx)?;
         cx.remember(|memory| memory.error_count = None);
         self.with_errors(cx, |errors| errors.inspect(cx));
         Ok(())

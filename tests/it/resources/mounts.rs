@@ -612,9 +612,26 @@ fn the_agent_filesystem_finds_a_conflict_only_if_its_device_is_in_use() {
         let parameters = text(&format!("device={}", disk.path));
         let mut rig = Rig::new(Kind::Agent { agent: text("heartbeat:Filesystem"), name: text(""), parameters });
         rig.task.exclusive = true;
+        rig.task.data.push(text(&disk.path)).unwrap();
         rig.expect(Probe, Found);
         mount.expect(Start, Done);
         rig.expect(Probe, FoundExclusive);
+    });
+}
+
+#[test]
+fn the_agent_filesystem_mounts_only_what_a_fence_covers() {
+    isolated(|| {
+        let (_, disk) = formatted("");
+        sh("truncate -s 1M /run/other");
+        let other = Disk::new("/run/other");
+        let mut rig = file_system_agent(&disk, "/mnt", "rw");
+        rig.task.data[0] = text(&other.path);
+        rig.expect(Probe, Warning(NotFenced));
+        rig.expect(Start, Failed(NotFenced));
+        rig.task.exclusive = false;
+        rig.expect(Start, Done);
+        rig.expect(Stop, Done);
     });
 }
 
