@@ -4,9 +4,9 @@ use super::check::{EXAMPLE_KEY, secret_key};
 use super::device::same_lun;
 use super::refusal::{CheckError, refuse};
 use super::{Cluster, DataDisk, Fencing, Format, NextSecrets, Node, Service, Timing};
-use crate::base::NodeId;
 use crate::base::limits::DATA_DISKS_MAX;
 use crate::base::wwid_case::same_name;
+use crate::base::{DiskSet, NodeId};
 
 /// The way out for a change that a running cluster cannot make.
 const REBOOT: &str = "build new images and boot all nodes from them";
@@ -253,6 +253,28 @@ pub fn step(before: &Cluster, after: &Cluster) -> Result<(), CheckError> {
             "add the disk with one change, and the service or its resources with a second"
         ),
         None => Ok(()),
+    }
+}
+
+/// Refuses a change that would let a disk come back unnoticed after it was given up. `dropped`: those among the data
+/// disks. The commands complete a text, but they cannot add to a compiled file.
+pub fn remembers_given_up(before: &Cluster, after: &Cluster, dropped: DiskSet) -> Result<(), CheckError> {
+    if let (Some(wwid), None) = (before.given_up_wwids().first(), &after.given_up) {
+        return refuse!(
+            "cluster.given_up";
+            "the nodes would forget that {wwid} was given up";
+            "copy the line from the running configuration; if the disks are wiped, write given_up = []"
+        );
+    }
+    let removed = before.disks().filter(|(index, _)| dropped.contains(*index) && after.device(*index).is_none());
+    let mut wwids = removed.filter_map(|(_, disk)| disk.unique_wwid());
+    match wwids.find(|wwid| !after.given_up_wwids().iter().any(|known| known == wwid)) {
+        Some(wwid) if after.format > Format::Two => refuse!(
+            "cluster.given_up";
+            "{wwid} was given up, and could come back with outdated data";
+            "write given_up = [\"{wwid}\"] in [cluster], or add it to that list"
+        ),
+        _ => Ok(()),
     }
 }
 

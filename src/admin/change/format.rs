@@ -65,7 +65,10 @@ impl Known<'_> {
     /// Completes `next`, unless its bytes are fixed. Returns the plan's sentences.
     pub fn settle(&self, base: &Cluster, next: &mut Cluster, is_fixed: bool) -> Result<Vec<String>, String> {
         if is_fixed {
-            return Ok(admit(base, next, self.nodes.as_ref(), self.is_off)?.into_iter().collect());
+            let format = admit(base, next, self.nodes.as_ref(), self.is_off)?;
+            // The agent refuses the change unless it has these additions, so the sentences hold for it too.
+            let given_up = wwids::remember_given_up(base, &mut next.clone(), self.keys.as_ref());
+            return Ok(format.into_iter().chain(given_up).collect());
         }
         // A correction of the heuristics needs that word anyway, and must not lock out a node of 0.2 by the way.
         let is_by_the_way = next.format == Format::Two && change::replaces_heuristics(base, next);

@@ -9,6 +9,7 @@ use super::refusal::{Refusal, because};
 use super::{absent, programs, take_back};
 use crate::base::limits::BLOB_BYTES_MAX;
 use crate::base::{ConfigStamp, Key, NodeId};
+use crate::cluster::event::DiskRole;
 use crate::cluster::services::Probation;
 use crate::cluster::{Node, Settings};
 use crate::config::service::Services;
@@ -128,6 +129,9 @@ impl Configs {
             if !is_agreed {
                 absent::check_off(now_ms, is_off, node, running)?;
                 change::removes_only(is_off, running, cluster).map_err(because)?;
+                let dropped = node.data_disks().filter(|(.., role)| *role == DiskRole::Dropped);
+                change::remembers_given_up(running, cluster, dropped.map(|(index, ..)| index).collect())
+                    .map_err(because)?;
                 self.local.may_begin_format(running, cluster, is_off)?;
             }
             if !force {

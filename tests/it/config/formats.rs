@@ -1,5 +1,6 @@
 //! The two formats of the compiled configuration.
 
+use quorate::base::DiskSet;
 use quorate::base::NodeId;
 use quorate::base::limits::BLOB_BYTES_MAX;
 use quorate::cluster::Settings;
@@ -107,6 +108,14 @@ fn a_disk_that_was_given_up_is_not_taken_again_and_no_other_is_listed() {
     }
     let refusal = change::step(&with("", &[kept]).unwrap(), &with("'naa.61'", &[kept]).unwrap()).unwrap_err();
     assert_eq!(refusal.path, "cluster.given_up");
+    let (before, remembered) = (with("", &[kept, bound]).unwrap(), with("'naa.61'", &[kept]).unwrap());
+    let silent = Cluster { given_up: None, ..remembered.clone() };
+    let (none, second) = (DiskSet::EMPTY, DiskSet::of(1));
+    assert_eq!(change::remembers_given_up(&before, &silent, none), Ok(()));
+    assert_eq!(change::remembers_given_up(&before, &remembered, second), Ok(()));
+    assert!(change::remembers_given_up(&before, &silent, second).is_err());
+    assert!(change::remembers_given_up(&remembered, &silent, none).is_err());
+    assert_eq!(change::remembers_given_up(&remembered, &with("", &[kept]).unwrap(), none), Ok(()));
     assert!(with("", &[named, bound]).unwrap_err().contains("data[1] is the same disk"));
     assert!(with("'t10.ATA'", &[kept]).unwrap_err().contains("not an NAA or EUI"));
 }
