@@ -335,6 +335,7 @@ fn agent(facts: &Facts<'_>, emit: Emit<'_>) {
         (host.in_kernel_domain, Trouble::Selinux.after(BRIEF_MS)),
         (host.root_disk_is_in_trouble, Trouble::RootDisk.after(RETRIED_MS)),
         (host.multipathd_is_unsafe, Trouble::Multipathd.after(BRIEF_MS)),
+        (host.dlm_is_open, Trouble::OpenDlm.after(BRIEF_MS)),
         (host.has_example_key, Trouble::ExampleKey.after(0)),
         (host.boots_with_another_config, Trouble::NotInstalled.after(PLANNED_MS)),
         (host.runs_other_version || host.has_old_settings, Trouble::RebootDue.after(PLANNED_MS)),
@@ -358,9 +359,6 @@ fn notices(facts: &Facts<'_>, emit: Emit<'_>) {
     }
     if host.accepts_forgetful_targets && facts.status.active_disks().any(|disk| disk.persist == Some(false)) {
         emit(Trouble::ForgetsKeys.after(0));
-    }
-    if host.dlm_is_open {
-        emit(Trouble::OpenDlm.after(0));
     }
     if host.has_new_mac {
         emit(Trouble::NewMac.after(0));

@@ -102,6 +102,7 @@ troubles! {
     Mismatch, "mismatch", Degraded, "a node's messages are rejected";
     KeptOut, "kept-out", Degraded, "a node has failed repeatedly";
     ExampleKey, "example-key", Degraded, "the cluster secret is the public example";
+    OpenDlm, "open-dlm", Degraded, "users of this node can connect to the DLM";
     Selinux, "selinux", Degraded, "SELinux may block the agent";
     Bug, "bug", Degraded, "the agent has hit a bug";
     RebootDue, "reboot-due", Degraded, "new settings need a restart of this agent";
@@ -109,7 +110,6 @@ troubles! {
     Emulated, "emulated", Notice, "the disks are emulated: nothing is actually fenced";
     NoWatchdog, "no-watchdog", Notice, "the agent has no watchdog";
     ForgetsKeys, "forgets-keys", Notice, "the storage forgets its reservation keys on power loss";
-    OpenDlm, "open-dlm", Notice, "users of this node can connect to the DLM";
     NewMac, "new-mac", Notice, "this machine does not have the MAC address of its node";
     FstabLine, "fstab-line", Notice, "/etc/fstab has a line for a file system of a service";
     HiddenFiles, "hidden-files", Notice, "a mount point of a service has files on the root disk";

@@ -34,7 +34,8 @@ const STEADY: Duration = Duration::from_secs(2);
 /// Within this time an agent sees that its compiled configuration has changed.
 const INSTALLED_SEEN: Duration = Duration::from_secs(3);
 /// The reasons that a new agent does not inherit. They may be why this command runs.
-const ENDED_BY_RESTART: [Trouble; 4] = [Trouble::RebootDue, Trouble::Locks, Trouble::Bug, Trouble::Selinux];
+const ENDED_BY_RESTART: [Trouble; 5] =
+    [Trouble::RebootDue, Trouble::Locks, Trouble::Bug, Trouble::Selinux, Trouble::OpenDlm];
 
 /// The work on each machine.
 pub(crate) struct Task {

@@ -67,9 +67,9 @@ fn the_status_tells_while_the_table_cannot_be_loaded() {
     }
     let node = Node::new("firewall-fails");
     let _agents = node.lab.start_all();
-    wait_until("the status has the notice", || node.status().contains("can connect to the DLM"));
-    assert_eq!(node.lab.quorate(1, &["check"]).0, Some(0), "a notice stops no upgrade");
+    wait_until("the status has the alert", || node.status().contains("can connect to the DLM"));
+    wait_until("the check warns", || node.lab.quorate(1, &["check"]).0 == Some(1));
     sh("umount --lazy /usr/sbin/nft");
-    wait_until("the notice has ended", || !node.status().contains("can connect to the DLM"));
+    wait_until("the alert has ended", || !node.status().contains("can connect to the DLM"));
     assert!(!node.admits("1"));
 }
