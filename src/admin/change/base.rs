@@ -175,7 +175,7 @@ fn own_settings(hint: Option<&str>) -> Result<Box<Cluster>, Failure> {
         }
         if agent.report::<ConfigStatus>()?.active.version == version {
             let why = format!(
-                "Version {version} has a secret or a password that no file of this machine has. Copy the file that was \
+                "No file of this machine has all the secrets and settings of version {version}. Copy the file that was \
                  applied to {SOURCE}, and run `quorate setup`."
             );
             return Err((Exit::Config, why));
