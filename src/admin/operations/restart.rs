@@ -226,6 +226,12 @@ pub fn upgrade(
     let packages = packages.collect::<Result<Vec<_>, _>>().map_err(|why| Stop::Failure((Exit::Usage, why)))?;
     let digest = packages[0].digest_of_binary().map_err(|why| Stop::Failure((Exit::Usage, why)))?;
     let nodes = Reached::log_in(options, &[])?;
+    let (version, format) = (&packages[0].version, nodes.cluster.format);
+    if !format.is_read_by(version) {
+        let why =
+            format!("quorate {version} cannot read format {format} of the configuration, which this cluster has.");
+        return Err(why.into());
+    }
     let (mut due, mut done) = (Vec::new(), Vec::new());
     for machine in &nodes.machines {
         let digests = block_on(machine.run(DIGESTS, 120))?;
@@ -252,6 +258,7 @@ pub fn upgrade(
 struct Package<'a> {
     path: &'a str,
     name: String,
+    version: String,
     is_rpm: bool,
     bytes: Vec<u8>,
 }
@@ -262,12 +269,13 @@ impl<'a> Package<'a> {
         let is_rpm = Path::new(path).extension().is_some_and(|end| end == "rpm");
         // A download that broke off has a good header, and would fail only after a node has given up its services.
         let script = match is_rpm {
-            true => "rpm -K --nosignature -- \"$0\" >&2 && rpm -qp --qf %{NAME} -- \"$0\"",
-            false => "dpkg-deb -c -- \"$0\" >/dev/null && dpkg-deb -f -- \"$0\" Package",
+            true => "rpm -K --nosignature -- \"$0\" >&2 && rpm -qp --qf '%{NAME} %{VERSION}' -- \"$0\"",
+            false => "dpkg-deb -c -- \"$0\" >/dev/null && dpkg-deb -W --showformat '${Package} ${Version}' -- \"$0\"",
         };
-        let name = examine(script, path)
+        let fields = examine(script, path)
             .map_err(|why| format!("{path} is no complete .deb or .rpm for this machine ({why})."))?;
-        Ok(Package { path, name, is_rpm, bytes })
+        let (name, version) = fields.split_once(' ').unwrap_or_default();
+        Ok(Package { path, name: name.into(), version: version.into(), is_rpm, bytes })
     }
 
     /// Two builds may have the same version, so the binary itself tells whether a node has this package.

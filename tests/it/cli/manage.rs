@@ -267,7 +267,8 @@ mount -t overlay none -o lowerdir=/usr/sbin,upperdir=/run/sbin,workdir=/run/work
 install -D /bin/bash next/usr/sbin/quorate; mkdir -m 755 next/DEBIAN
 printf '%s\n' 'Package: quorate' 'Version: 9' 'Architecture: all' 'Maintainer: a' 'Description: a' >next/DEBIAN/control
 printf '#!/bin/sh\n[ ! -e /etc/noting ] || quorate services --json >/etc/seen\n' >postinst; install postinst next/DEBIAN
-dpkg-deb -Znone -b next; dpkg --log /dev/null -i next.deb"#;
+dpkg-deb -Znone -b next; dpkg --log /dev/null -i next.deb
+sed -i 's/^Version: 9/Version: 0.2.0/' next/DEBIAN/control; dpkg-deb -Znone -b next old.deb"#;
 
 /// An interrupted run has upgraded n2, and has moved `web` there.
 #[test]
@@ -288,6 +289,7 @@ fn a_repeated_upgrade_tries_the_services_on_the_nodes_that_are_done() {
     machines.run("n1", "touch /etc/noting; quorate service move db n1 --yes && quorate service move web n2 --yes");
     machines.run("n1", "head -c 500000 next.deb >half.deb");
     machines.expect("cluster upgrade half.deb --yes", 2, &["half.deb is no complete .deb"]);
+    machines.expect("cluster upgrade old.deb --yes", 1, &["quorate 0.2.0 cannot read format 3"]);
     machines.expect("cluster upgrade next.deb --yes", 0, &["restarts the agent on n1, in this order"]);
     let owners = |json: String| {
         let services: Services = serde_json::from_str(&json).unwrap();
