@@ -22,6 +22,7 @@ use crate::api::{Client, Exit, Failure};
 use crate::base::sort_short;
 use crate::config::{Cluster, Node};
 use crate::drv::net::udp;
+use crate::health::Trouble;
 
 /// Prints the digests of the installed binary and of the one that runs.
 const DIGESTS: &str = "sha256sum </usr/sbin/quorate\n\
@@ -34,12 +35,14 @@ pub fn in_turn(
     before: Option<&str>,
     reboots: bool,
     timeout_s: u64,
+    ignored: &[Trouble],
 ) -> Result<String, Stop> {
     let nodes = Reached::log_in(options, hosts)?;
     let errand =
         |script: &str| Errand { doing: "running the command".into(), script: script.into(), input: Vec::new() };
     let before = before.into_iter().map(errand).collect();
-    let task = Task { reboots, before, timeout_s, is_off: nodes.off.clone(), done: Vec::new() };
+    let task =
+        Task { reboots, before, timeout_s, is_off: nodes.off.clone(), done: Vec::new(), ignored: ignored.into() };
     roll(options, &nodes.cluster, nodes.machines.iter().collect(), &nodes.consoles, task)?;
     Ok("Done.".to_owned() + &nodes.kept_away())
 }
@@ -221,6 +224,7 @@ pub fn upgrade(
     more: &[String],
     reboots: bool,
     timeout_s: u64,
+    ignored: &[Trouble],
 ) -> Result<String, Stop> {
     let packages = [package].into_iter().chain(more.iter().map(String::as_str)).map(Package::read);
     let packages = packages.collect::<Result<Vec<_>, _>>().map_err(|why| Stop::Failure((Exit::Usage, why)))?;
@@ -243,7 +247,7 @@ pub fn upgrade(
     }
     if !due.is_empty() {
         let (before, is_off) = (vec![install(&packages)], nodes.off.clone());
-        let task = Task { reboots, before, timeout_s, is_off, done };
+        let task = Task { reboots, before, timeout_s, is_off, done, ignored: ignored.into() };
         roll(options, &nodes.cluster, due, &[], task)?;
     }
     let words = match nodes.off.join(", ") {

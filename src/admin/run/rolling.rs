@@ -49,11 +49,20 @@ pub(crate) struct Task {
     pub is_off: Vec<String>,
     /// The nodes that have had their turn in an earlier run. Services move there first.
     pub done: Vec<String>,
+    /// The alerts in spite of which the operator wants to go on.
+    pub ignored: Vec<Trouble>,
 }
 
 impl Default for Task {
     fn default() -> Task {
-        Task { reboots: false, before: Vec::new(), timeout_s: TIMEOUT_S, is_off: Vec::new(), done: Vec::new() }
+        Task {
+            reboots: false,
+            before: Vec::new(),
+            timeout_s: TIMEOUT_S,
+            is_off: Vec::new(),
+            done: Vec::new(),
+            ignored: Vec::new(),
+        }
     }
 }
 
@@ -183,13 +192,20 @@ impl<'a> Round<'a> {
 
     /// The first reason for bad health, also one that is still pending. Nodes that are off are no reason.
     fn trouble(&self, turn: &Turn<'_>, status: &Status) -> Option<String> {
-        let is_excused = |reason: &Reason| reason.kind == Trouble::NodeOffline.as_str() && self.lacks_only_off(turn);
+        let is_excused = |reason: &Reason| {
+            self.ignores(reason) || (reason.kind == Trouble::NodeOffline.as_str() && self.lacks_only_off(turn))
+        };
         let mut reasons = status.health.reasons.iter().filter(|reason| is_obstacle(reason) && !is_excused(reason));
         let first = reasons.next()?;
         Some(match reasons.count() {
             0 => first.text.clone(),
             more => format!("{} (and {})", first.text, Count(more, "other reason")),
         })
+    }
+
+    /// An outage is never ignored, since this very round may have caused it.
+    fn ignores(&self, reason: &Reason) -> bool {
+        !reason.outage && self.task.ignored.iter().any(|trouble| trouble.as_str() == reason.kind)
     }
 
     /// Whether each node is a member that is online, or is off and fenced.
@@ -209,7 +225,10 @@ impl<'a> Round<'a> {
         // The time since the last turn may have brought trouble.
         let mut before = self.await_health(turn, None)?;
         // If the command breaks a service, that shows while this node can still run it.
-        self.move_services(turn, done, report)?;
+        // A move to a node with a warning would be refused, while a leave tries that node and stays if it fails.
+        if !before.health.reasons.iter().any(|reason| reason.kind == Trouble::Standby.as_str()) {
+            self.move_services(turn, done, report)?;
+        }
         for errand in &self.task.before {
             self.run_errand(turn, errand, report)?;
             before = self.await_health(turn, None)?;
@@ -243,9 +262,9 @@ impl<'a> Round<'a> {
             )?;
         }
         let took_s = started.elapsed().as_secs();
-        let version = after.version;
-        report
-            .say("progress", &format!("{name}: runs quorate {version}, and the cluster is healthy, after {took_s} s"));
+        let has_ignored = after.health.reasons.iter().any(|reason| self.ignores(reason));
+        let (version, health) = (after.version, if has_ignored { "has only ignored alerts" } else { "is healthy" });
+        report.say("progress", &format!("{name}: runs quorate {version}, and the cluster {health}, after {took_s} s"));
         Ok(())
     }
 

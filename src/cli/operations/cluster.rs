@@ -3,6 +3,7 @@
 use crate::admin::operations::{cluster, evidence, restart, secret};
 use crate::admin::run::rolling::TIMEOUT_S;
 use crate::api::Exit;
+use crate::health::Trouble;
 
 planned! {
     /// Stop all services, unmount the shared file systems, and stop the agents of all nodes. The machines keep running.
@@ -53,6 +54,11 @@ fn is_on(word: &str) -> Result<bool, String> {
     }
 }
 
+fn alert(id: &str) -> Result<Trouble, String> {
+    let known = Trouble::ALL.iter().copied().find(|trouble| trouble.as_str() == id);
+    known.ok_or_else(|| "no alert has this id; `quorate status --json` shows the ids".into())
+}
+
 /// Defines a command that takes one node after the other.
 macro_rules! rolling {
     ($command:ident, $name:tt, $reboots:expr, $help:tt) => {
@@ -69,6 +75,9 @@ macro_rules! rolling {
                 /// seconds that each step may take (default 900)
                 #[argh(option, default = "TIMEOUT_S")]
                 timeout: u64,
+                /// go on in spite of the alert with this id, such as standby; can be repeated
+                #[argh(option, arg_name = "alert", from_str_fn(alert))]
+                ignore: Vec<Trouble>,
             }
         }
 
@@ -76,7 +85,7 @@ macro_rules! rolling {
             /// Runs the command on the standard streams.
             pub fn run(&self) -> Exit {
                 self.options().run(concat!("quorate cluster ", $name), |options| {
-                    restart::in_turn(options, &self.hosts, self.before.as_deref(), $reboots, self.timeout)
+                    restart::in_turn(options, &self.hosts, self.before.as_deref(), $reboots, self.timeout, &self.ignore)
                 })
             }
         }
@@ -109,6 +118,9 @@ planned! {
         /// seconds that each step may take (default 900)
         #[argh(option, default = "TIMEOUT_S")]
         timeout: u64,
+        /// go on in spite of the alert with this id, such as standby; can be repeated
+        #[argh(option, arg_name = "alert", from_str_fn(alert))]
+        ignore: Vec<Trouble>,
     }
 }
 
@@ -151,7 +163,7 @@ impl UpgradeCluster {
     /// Runs the command on the standard streams.
     pub fn run(&self) -> Exit {
         self.options().run("quorate cluster upgrade", |options| {
-            restart::upgrade(options, &self.package, &self.more, self.reboot, self.timeout)
+            restart::upgrade(options, &self.package, &self.more, self.reboot, self.timeout, &self.ignore)
         })
     }
 }

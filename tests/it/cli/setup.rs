@@ -105,7 +105,11 @@ pub(super) struct Running {
 impl Running {
     /// `more` is appended to the file that setup proposes. The result is also in /etc/template.
     pub(super) fn new(test: &str, more: &str) -> Option<Running> {
-        let machines = Machines::new(test)?;
+        Some(Running::on(Machines::new(test)?, more))
+    }
+
+    /// Like `new`, on machines that the test has prepared.
+    pub(super) fn on(machines: Machines, more: &str) -> Running {
         machines.expect("config new n2 --no-file-system --yes -o /etc/template", 0, &[]);
         machines.run("n1", &format!("echo '{TIMING}\n{more}' >>/etc/template"));
         let running = Running::from_template(machines);
@@ -113,7 +117,7 @@ impl Running {
             let check = || running.machines.run(host, "quorate check; :");
             wait_until("the cluster is healthy", || check().contains("all nodes are"));
         }
-        Some(running)
+        running
     }
 
     /// Installs /etc/template, and starts the agents of n1 and n2.
@@ -136,6 +140,18 @@ fn rolling_and_report_take_the_nodes_from_the_agent() {
     wait_until("rolling refuses", || plan().contains("n1 would not start with the active"));
     machines.run("n1", "cd /etc/quorate; quorate config compile cluster.toml -o config");
     wait_until("rolling has a plan", || plan().contains("Restarts the agent on n2, n1,"));
+}
+
+#[test]
+fn rolling_goes_on_only_in_spite_of_the_alert_that_is_named() {
+    let hook = "[[hook]]\nprogram = \"/usr/bin/test\"\narguments = [\"!\", \"-e\", \"/etc/broken\"]\n";
+    let Some(Running { machines, .. }) = &Running::new("in_spite_of_an_alert", hook) else { return };
+    machines.run("n1", "touch /etc/broken; quorate test-alarm; :");
+    let plan = |options: &str| machines.run("n1", &format!("quorate cluster restart --dry-run {options} 2>&1; :"));
+    wait_until("the hook has failed", || plan("").contains("cannot restart now"));
+    assert!(plan("--ignore standby").contains("cannot restart now"));
+    assert!(plan("--ignore hook-fails").contains("no alert has this id"));
+    assert!(plan("--ignore hook-failed").contains("Restarts the agent"));
 }
 
 #[test]
