@@ -1,6 +1,7 @@
 //! Keeps writes out of a service's mount points while nothing is mounted on them. They would go to the root disk, where
 //! the service never sees them.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::Access;
@@ -33,12 +34,29 @@ pub fn protect(service: &Guarded, wishes: &Wishes) -> Flaws {
         }
         // No start depends on this, and each round tries again.
         let _ = mount_point::create(&directory);
+        give_to_its_user(&directory);
         let has_failed = records.protect(&directory).is_err();
         // A root file system that is read-only needs no flag.
         flaws.has_open_mount_point |= has_failed && rustix::fs::access(&directory, Access::WRITE_OK).is_ok();
         flaws.hides_files |= has_files(&directory);
     }
     flaws
+}
+
+/// A package's upgrade makes sure that its user owns its home in /var/lib, as PostgreSQL's does. It would fail if it
+/// had to change one that is immutable. Other homes, such as /var/www, are root's on purpose.
+fn give_to_its_user(directory: &Path) {
+    if !directory.starts_with("/var/lib") || !std::fs::metadata(directory).is_ok_and(|status| status.uid() == 0) {
+        return;
+    }
+    for account in std::fs::read_to_string("/etc/passwd").unwrap_or_default().lines() {
+        if let [_, _, uid, gid, _, home, _] = account.split(':').collect::<Vec<_>>()[..]
+            && Path::new(home) == directory
+        {
+            let _ = std::os::unix::fs::lchown(directory, uid.parse().ok(), gid.parse().ok());
+            return;
+        }
+    }
 }
 
 /// Makes the mount points writable that no service has any more.

@@ -645,6 +645,19 @@ fn a_bare_mount_point_takes_no_writes() {
 }
 
 #[test]
+fn a_bare_mount_point_belongs_to_the_user_whose_home_it_is() {
+    isolated(|| {
+        let _disk = Guarded::ext4();
+        sh("mount -t tmpfs none /var/lib; mkdir /var/lib/db; ln -s /var/lib/db /run/www");
+        sh("{ cat /etc/passwd; echo db:x:4711:4712::/var/lib/db:/bin/sh; } >/run/passwd");
+        sh("mount --bind /run/passwd /etc/passwd");
+        let _node = Node::standby();
+        assert_eq!(sh("stat -c %u:%g /var/lib/db"), "4711:4712");
+        assert!(!succeeds("touch /run/www/new"));
+    });
+}
+
+#[test]
 fn a_mount_point_that_stays_writable_is_a_notice() {
     isolated(|| {
         let _disk = Guarded::ext4();
