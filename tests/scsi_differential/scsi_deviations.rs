@@ -1,5 +1,4 @@
-//! Known deviations of real targets from SPC-4, and why the core tolerates them. docs/internals/targets.md describes
-//! them.
+//! Known deviations of real targets from SPC-4, and why the core tolerates them.
 
 use quorate::base::PrKey;
 use quorate::scsi::target::{Access, Request};
@@ -176,7 +175,7 @@ pub const DEVIATIONS: &[Deviation] = &[
         name: "unregistering counts no generation",
         spc: "PRGENERATION counts every executed REGISTER",
         does: "does not count a REGISTER with key 0",
-        core: "displays PRGENERATION, but does not depend on it",
+        core: "reads PRGENERATION only to notice a new registration during a fence on evidence",
         unfit: false,
         is: |seen| seen.unregisters() && matches!(seen.difference, Difference::Generation { more: -1 }),
     },
