@@ -1,19 +1,27 @@
 //! Keeps two commands that change a cluster from running at once, on whichever nodes they were typed.
 
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::time::{Duration, Instant};
+
 use smol::block_on;
 
 use super::remote::{Dialogue, Machine, quote};
 use crate::admin::voice::remark;
+use crate::api::Exit;
 
 /// Only root may open the files, since flock(2) needs no more than a descriptor for reading.
 const PREPARE: &str = "mkdir -p -m 755 /run/quorate; (umask 077; cd /run/quorate; touch command.lock step.lock)";
 /// The time for which a command waits for a step that an interrupted one has left running.
 const STEP_WAIT_S: u64 = 180;
 const ANSWER_S: u64 = 60;
+/// A lock ends after this long without a word from its command. If that machine dies, sshd notices it only after hours.
+const LEASE_S: u64 = 60;
+const RENEW_EVERY: Duration = Duration::from_secs(5);
 
-/// The lock of one machine. It ends when it is dropped, or when this process or its connection ends.
+/// The lock of one machine. It ends when it is dropped, or when this process or its connection ends or falls silent.
 pub(crate) struct Lock {
-    _holder: Dialogue,
+    /// The thread that has the holder ends with this.
+    _alive: Sender<()>,
 }
 
 /// Why a machine was not locked.
@@ -35,7 +43,8 @@ impl Lock {
              flock -w $wait_s 9 || {{ echo command; exit; }}\n\
              flock -n step.lock true || {{ echo waiting; flock -w {STEP_WAIT_S} step.lock true; }} ||\n\
              {{ echo step; exit; }}\n\
-             echo locked; exec cat"
+             echo locked; {}",
+            hold(LEASE_S)
         );
         let name = machine.name();
         let mut holder = block_on(machine.start(&script)).map_err(NoLock::Failed)?;
@@ -45,13 +54,39 @@ impl Lock {
             answer = block_on(holder.receive(STEP_WAIT_S + ANSWER_S)).map_err(NoLock::Failed)?;
         }
         match answer.as_str() {
-            "locked" => Ok(Lock { _holder: holder }),
+            "locked" => Ok(Lock::renewed(holder)),
             "step" => Err(NoLock::Held(format!(
                 "A step of an interrupted command, such as a check of a file system, still runs on {name}. Wait for it."
             ))),
-            _ => Err(NoLock::Held(format!("Another quorate command is changing {name}. Wait for it."))),
+            _ => Err(NoLock::Held(format!(
+                "Another quorate command is changing {name}. Wait for it, or for a minute if its machine has failed."
+            ))),
         }
     }
+
+    fn renewed(mut holder: Dialogue) -> Lock {
+        let (alive, dropped) = channel();
+        std::thread::spawn(move || {
+            loop {
+                let renewed = Instant::now();
+                if dropped.recv_timeout(RENEW_EVERY) != Err(RecvTimeoutError::Timeout) {
+                    return;
+                }
+                if renewed.elapsed() + RENEW_EVERY > Duration::from_secs(LEASE_S) {
+                    remark(format_args!("This command was suspended, and has lost its lock. Run it again."));
+                    std::process::exit(Exit::No.code().into());
+                }
+                // The holder may be gone, as after a reboot of its machine.
+                let _ = block_on(holder.send("renew", ANSWER_S));
+            }
+        });
+        Lock { _alive: alive }
+    }
+}
+
+/// The script that runs until its input ends, or has no line for this long.
+fn hold(lease_s: u64) -> String {
+    format!("while [ -n \"$(exec timeout --foreground {lease_s} head -n 1 9<&-)\" ]; do :; done")
 }
 
 /// Makes the next command wait for this script, which may outlive the one that has started it. With `finishes` the
@@ -61,4 +96,21 @@ pub(crate) fn as_step(script: &str, finishes: bool) -> String {
     let (trap, apart) = if finishes { ("trap '' HUP INT PIPE; ", "setsid --wait ") } else { ("", "") };
     // With --close no daemon inherits the lock.
     format!("{trap}{PREPARE}; {apart}flock --close /run/quorate/step.lock sh -c {}", quote(script))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_holder_outlasts_a_renewal_and_ends_in_a_silence() {
+        let script = format!("{}; echo ended; cat", hold(1).replace("do :", "do echo renewed"));
+        block_on(async {
+            let mut holder = Machine::local().start(&format!("read -r _; {script}")).await.unwrap();
+            holder.send("begin\nrenew", ANSWER_S).await.unwrap();
+            for line in ["renewed", "ended"] {
+                assert_eq!(holder.receive(ANSWER_S).await.unwrap(), line);
+            }
+        });
+    }
 }

@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use smol::block_on;
 
 use super::report::Report;
+use super::steps::with_whole_input;
 use crate::admin::machines::lock::as_step;
 use crate::admin::machines::remote::{Machine, quote};
 use crate::admin::wait::Wait;
@@ -294,7 +295,7 @@ impl<'a> Round<'a> {
     /// Runs a script to its end, even if this process is interrupted. Says every few seconds that it still runs.
     fn run_errand(&self, turn: &Turn<'_>, errand: &Errand, report: &Report) -> Result<(), Failure> {
         let (name, doing) = (&turn.status.node_name, &errand.doing);
-        let script = as_step(&format!("exec >&2; {}", errand.script), true);
+        let script = with_whole_input(as_step(&format!("exec >&2; {}", errand.script), true), errand.input.len());
         report.say("progress", &format!("{name}: {doing}"));
         let progress = async {
             loop {

@@ -83,7 +83,7 @@ fn one(step: &Step, hosts: &Hosts, goal: &mut Goal, report: &Report) -> Result<(
 
 /// Runs a script only after all its input has arrived. The input of an interrupted command just ends, and the first
 /// part of a configuration may be a valid one.
-fn with_whole_input(script: String, bytes: usize) -> String {
+pub(super) fn with_whole_input(script: String, bytes: usize) -> String {
     if bytes == 0 {
         return script;
     }
