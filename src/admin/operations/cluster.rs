@@ -15,11 +15,15 @@ use crate::admin::text::source::SOURCE;
 use crate::admin::voice;
 use crate::api::Exit;
 use crate::api::absence::ALL_HAVE_LEFT;
+use crate::api::report::{Service, ServiceState};
 use crate::config::Cluster;
 use crate::config::device::DiskName;
 
 /// The list of the units that a stop of the cluster has stopped. A boot starts all by itself.
 const PAUSED: &str = "/run/quorate/paused";
+/// systemctl succeeds even if the unit's own command has failed, so that one is asked again.
+const EXPECT_STOPPED: &str =
+    "\nquorate system down || { echo 'To run the services again: `quorate cluster start`' >&2; false; }";
 const FACTS_TO_DESTROY: &str = concat!(include_str!("../prepare/volumes.sh"), include_str!("users.sh"));
 
 /// `quorate cluster stop`.
@@ -78,7 +82,9 @@ fn stop(machines: &[Survey], cluster: &Cluster, plan: &mut Plan) {
     let mut on_agents = |text: &str, command: &dyn Fn(&Survey) -> String| {
         plan.on_each(machines, text, Action::Finish, &|machine| machine.has("agent").then(|| command(machine)));
     };
-    on_agents("Stop the services", &|machine| remember(PAUSED, &quiesce.units(machine)) + forget::STOP_SERVICES);
+    on_agents("Stop the services", &|machine| {
+        remember(PAUSED, &quiesce.units(machine)) + forget::STOP_SERVICES + EXPECT_STOPPED
+    });
     on_agents("Unmount the shared file systems", &|_| forget::UNMOUNT.into());
     // An agent that leaves before the others cannot know that they follow.
     let mark =
@@ -111,7 +117,8 @@ pub(crate) fn start(machines: &[Survey], cluster: &Cluster, plan: &mut Plan) {
             || machine.has("paused")
             || !missing_mounts(machine).is_empty()
     };
-    let lacks_a_service = quiesce::services(machines).services.iter().any(|it| it.enabled && it.owner.is_none());
+    let is_down = |service: &Service| service.enabled && service.state != ServiceState::Running;
+    let lacks_a_service = quiesce::services(machines).services.iter().any(is_down);
     if !machines.iter().any(is_due) && !lacks_a_service {
         return;
     }

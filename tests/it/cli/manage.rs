@@ -15,6 +15,7 @@ use crate::support::text::unwrapped;
 /// Stops and starts the agent, whose loop waits for /etc/start.
 const SYSTEMCTL: &str = r#"runs() { quorate stats >/dev/null 2>&1; }
 case "$*" in
+'start quorate-services.service'*) quorate system up ;;
 'stop quorate.service') ! runs || quorate leave --yes ;;
 'start quorate.service' | 'restart quorate.service')
     [ $1 = start ] || ! runs || quorate leave --yes --to-restart
@@ -323,6 +324,36 @@ fn a_cluster_stops_starts_restarts_and_is_destroyed() {
     machines.interrupt_and_repeat("cluster destroy my-cluster", "Make sure that no agent runs");
     assert!(machines.run("n1", "quorate pr keys /dev/sdb").contains("NO reg"));
     assert_eq!((machines.file("n1"), machines.file("n2")), (None, None));
+}
+
+/// Its start fails while /etc/unstartable exists, and its stop while /etc/unstoppable does.
+fn with_a_fickle_service(test: &str) -> Option<Running> {
+    const SCRIPT: &str = "#!/bin/sh\ncase $1 in start) [ ! -e /etc/unstartable ] && touch /etc/runs ;;\n\
+                          stop) [ ! -e /etc/unstoppable ] && rm -f /etc/runs ;; *) [ -e /etc/runs ] || exit 3 ;; esac";
+    let machines = Machines::new(test)?;
+    for host in ["n1", "n2"] {
+        machines.run(host, &format!("echo '{SCRIPT}' >/etc/db; chmod +x /etc/db"));
+    }
+    let resource = r#"resource = [{ kind = "program", program = "/etc/db", stop_ms = 3000 }]"#;
+    let running = Running::on(machines, &format!("[[service]]\nname = \"db\"\nnodes = [\"n1\"]\n{resource}"));
+    running.machines.stand_in("systemctl", SYSTEMCTL);
+    running.machines.run("n1", "quorate wait --service db");
+    Some(running)
+}
+
+#[test]
+fn a_start_of_the_cluster_fails_as_long_as_a_service_does() {
+    let Some(Running { machines, .. }) = &with_a_fickle_service("a_start_fails") else { return };
+    machines.run("n1", "touch /etc/unstartable; ! quorate service restart db --yes");
+    machines.expect("cluster start --yes", 1, &["Wait for service db"]);
+}
+
+#[test]
+fn a_stop_of_the_cluster_ends_at_a_service_that_does_not_stop() {
+    let Some(Running { machines, .. }) = &with_a_fickle_service("a_stop_ends") else { return };
+    machines.run("n1", "touch /etc/unstoppable");
+    machines.expect("cluster stop --yes", 1, &["a service has not stopped"]);
+    machines.run("n2", "quorate wait --active --timeout 0");
 }
 
 #[test]
