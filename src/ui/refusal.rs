@@ -104,7 +104,7 @@ impl Display for WithNames<'_, Stay> {
             }
             Stay::Lost(service) => write!(
                 f,
-                "no other node could start service {}; see `service list`. `leave now` leaves anyway.",
+                "no other node has managed to start service {}; see `service list`. `leave now` leaves anyway.",
                 WithNames(self.0, service)
             ),
             Stay::Needed(RequestRefused::Impeded(impediment)) => WithNames(self.0, impediment).fmt(f),

@@ -3,7 +3,7 @@
 
 use super::overview::{Overview, may_start};
 use crate::base::directives::Flags;
-use crate::base::service::{Failure, Obstacle, ServiceReport, State};
+use crate::base::service::{Failure, Obstacle, Operation, ServiceReport, State};
 use crate::base::{NodeId, NodeSet};
 
 /// A service that a drain or a leave has taken this node from, and that has not run elsewhere since.
@@ -11,7 +11,7 @@ use crate::base::{NodeId, NodeSet};
 pub(super) struct Displaced {
     /// The nodes that were expected to take it.
     heirs: NodeSet,
-    /// The nodes on which it has failed since, even if they try again.
+    /// The nodes on which it has failed since, even if they try again, and those that have warned of that.
     faltered: NodeSet,
     /// The nodes that have given it up since.
     failed: NodeSet,
@@ -28,12 +28,17 @@ impl Displaced {
         };
         let is_heir = |node: &NodeId| is_fit_soon(service, *node, overview) || pauses(*node);
         let heirs: NodeSet = allowed(service, me, overview).iter().filter(is_heir).collect();
+        // A slow start there is no reason to hope.
+        let is_suspect = |node: &NodeId| {
+            let warning = overview.needed_warning(service, *node);
+            warning.is_some_and(|it| it.foretells_a_failed_start() || it.operation == Operation::Start)
+        };
         let runs = |node| overview.report(service, node).state == State::Running;
         // A service that fails here too would gain nothing by its return.
         let is_on_its_way = !overview.view.members.iter().any(runs) && overview.report(service, me).give_ups == 0;
         ((runs(me) || is_on_its_way) && !heirs.is_empty()).then_some(Displaced {
             heirs,
-            faltered: NodeSet::EMPTY,
+            faltered: heirs.iter().filter(is_suspect).collect(),
             failed: NodeSet::EMPTY,
             is_lost: false,
         })

@@ -590,6 +590,18 @@ pub(super) fn s3_leave_beside_a_failing_heir_is_called_off_again() {
     }
 }
 
+/// S3: a start that outlasts the wait of a leave is no success on a node whose last start has failed.
+pub(super) fn s3_leave_does_not_rely_on_an_heir_whose_start_has_failed() {
+    let mut world = running(&[web(&[2, 3])]);
+    world.add_defect(Defect::Fails(Start), set(&[3]), DAEMON, 20 * S);
+    command(&mut world, Verb::Move, 3);
+    wait(&mut world, 60 * S);
+    arrives(&mut world, 2);
+    world.add_defect(Defect::Hangs(Start), set(&[3]), DAEMON, FOREVER);
+    world.keep_off(node(2));
+    assert!(leave_is_called_off(&mut world));
+}
+
 /// S3: a node that had a failure earlier gets its turn, even if the first heir needs time to clean up.
 pub(super) fn s3_leave_waits_for_the_turn_of_the_last_heir() {
     let mut world = running(&[web(&[2, 3, 1])]);

@@ -570,6 +570,7 @@ macro_rules! each_directed_scenario {
             s3_drain_that_costs_a_service_is_taken_back,
             s3_leave_that_costs_a_service_is_called_off,
             s3_leave_beside_a_failing_heir_is_called_off_again,
+            s3_leave_does_not_rely_on_an_heir_whose_start_has_failed,
             s3_leave_waits_for_the_turn_of_the_last_heir,
             s3_leave_of_a_tainted_node_waits_for_no_service,
             s3_drain_whose_stop_fails_is_taken_back,
