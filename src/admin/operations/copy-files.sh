@@ -1,6 +1,7 @@
 # shellcheck shell=sh
 # Copies the directory $2 to the file system on $1, if that is empty. It runs in
-# a mount namespace of its own, so the mount ends with it.
+# a mount namespace of its own, so the mount ends with it. If $3 is "done", it
+# only tests that an earlier run has done that.
 new=/run/quorate/copy
 mkdir -p $new
 mount "$1" $new
@@ -9,6 +10,11 @@ mount "$1" $new
 part=$new/.quorate-copy.part whole=$new/.quorate-copy
 rm -rf $part
 names=$(ls -A $new)
+if [ "$3" = "done" ]; then
+	[ -z "${names#lost+found}" ] || exec umount $new
+	echo "$1 is empty, and $2 has no files to copy." >&2
+	exit 1
+fi
 if [ -z "${names#lost+found}" ]; then
 	cp -aT "$2/." $part || { rm -rf $part; exit 1; }
 	sync -f $new

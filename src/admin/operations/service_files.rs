@@ -26,12 +26,14 @@ pub(super) enum OldFiles {
 }
 
 /// Adds the steps that leave the directory empty on each node that may run the service. Its name needs no quotes.
+/// `is_blank`: this plan makes the file system.
 pub(super) fn plan_old_files(
     session: &mut Session,
     cluster: &Cluster,
     service: &Service,
     directory: &str,
     choice: &OldFiles,
+    is_blank: bool,
 ) -> Result<(), String> {
     let units: Vec<String> = service.kinds().filter_map(unit_of).collect();
     session.hosts.learn(&|_| facts(directory, &units), &mut session.plan);
@@ -44,10 +46,18 @@ pub(super) fn plan_old_files(
         ));
     }
     let own = &machines[0];
-    // An interrupted run has copied the files before it has set them aside.
+    let copy = |device: &str, mode: &str| {
+        let script = quote(include_str!("copy-files.sh"));
+        format!("set -- {device} {directory} {mode}\n{ACTIVATE}unshare --mount sh -ec {script} copy \"$@\"")
+    };
     let copies_to = match choice {
         OldFiles::CopyTo(device) if has_files(own) => Some(device),
-        OldFiles::CopyTo(_) if !own.has("has-aside") => {
+        // An interrupted run may have copied the files before it has set them aside.
+        OldFiles::CopyTo(device) if own.has("has-aside") && !is_blank => {
+            plan.on(0, &format!("Make sure that {device} has the files"), Action::Finish, copy(device, "done"));
+            None
+        }
+        OldFiles::CopyTo(_) => {
             return Err(format!(
                 "--copy takes the files in {directory} of this node, which has none or may not run the service. Run \
                  the command on the node that has them, or leave out --copy."
@@ -78,9 +88,7 @@ pub(super) fn plan_old_files(
         has_files(machine).then(|| expect_no_user(directory))
     });
     if let Some(device) = copies_to {
-        let script = quote(include_str!("copy-files.sh"));
-        let command = format!("set -- {device} {directory}\n{ACTIVATE}unshare --mount sh -ec {script} copy \"$@\"");
-        plan.on(0, &format!("Copy the files of {directory} to {device}"), Action::Watch, command);
+        plan.on(0, &format!("Copy the files of {directory} to {device}"), Action::Watch, copy(device, "copy"));
     }
     // A package's upgrade on a standby may need the directory with its owner.
     let command = format!(

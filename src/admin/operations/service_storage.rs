@@ -305,7 +305,14 @@ impl Found<'_> {
             let name = &service.name;
             return Err(format!("Service {name} may be using those files. Run `quorate service stop {name}`.").into());
         }
-        Ok(plan_old_files(session, cluster, service, &mount.directory, &old_files)?)
+        Ok(plan_old_files(
+            session,
+            cluster,
+            service,
+            &mount.directory,
+            &old_files,
+            matches!(contents, Contents::Blank(_)),
+        )?)
     }
 
     fn facts(&self, path: &str) -> String {

@@ -133,6 +133,11 @@ fn a_new_disk_gets_the_files_of_this_node() {
     machines.expect("service edit web --set mount:options=logbufs=8,fast --yes", 1, &["refuses the option `fast`"]);
     machines.expect("service remove web --yes", 0, &["Its files are still on wwid:naa.sdd."]);
 
+    // The files that were set aside prove no copy on a file system that is new.
+    machines.run("n1", "/bin/cp --sparse=always sdd full; blkdiscard -fz /etc/disk");
+    machines.expect(&format!("{add} --copy --yes"), 1, &["of this node, which has none"]);
+    machines.run("n1", "dd if=full of=/etc/disk bs=1M conv=sparse,fsync status=none");
+
     // The file system is used as it is, and no file gets into it.
     machines.run("n1", "until echo other >/etc/www/page; do sleep .1; done 2>/dev/null; rm -r /etc/www.before*");
     machines.expect(
