@@ -42,6 +42,11 @@ impl Outcome {
         if is_taken_back { Outcome::TakenBack } else { Outcome::Superseded }
     }
 
+    /// Is the change active, or could it still become so?
+    pub fn may_be_active(self) -> bool {
+        matches!(self, Outcome::Unwell | Outcome::Superseded | Outcome::Pending)
+    }
+
     /// The exit code of `config apply`, and the last words.
     pub fn ending(self) -> (Exit, &'static str) {
         match self {

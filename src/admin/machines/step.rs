@@ -95,6 +95,8 @@ pub struct Plan {
     pub downtime: Vec<String>,
     /// The steps that undo the preparations for a change which the cluster refuses.
     pub undo: Vec<Step>,
+    /// The text of a step, and what the operator must know if a later one fails.
+    pub after_failure: Vec<(String, String)>,
     /// Only a stopped cluster can make the change.
     pub needs_outage: bool,
 }

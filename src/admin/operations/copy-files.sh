@@ -1,7 +1,7 @@
 # shellcheck shell=sh
 # Copies the directory $2 to the file system on $1, if that is empty. It runs in
 # a mount namespace of its own, so the mount ends with it. If $3 is "done", it
-# only tests that an earlier run has done that.
+# only tests that an earlier run has done that, and with "may" that it could.
 new=/run/quorate/copy
 mkdir -p $new
 mount "$1" $new
@@ -16,6 +16,7 @@ if [ "$3" = "done" ]; then
 	exit 1
 fi
 if [ -z "${names#lost+found}" ]; then
+	[ "$3" != may ] || exec umount $new
 	cp -aT "$2/." $part || { rm -rf $part; exit 1; }
 	sync -f $new
 	mv -T $part $whole
@@ -30,7 +31,8 @@ fi
 if [ -n "${names#lost+found}" ] &&
 	! diff -rq --no-dereference -x lost+found "$2" $new >/dev/null 2>&1; then
 	echo "$1 has other files, and quorate never overwrites data." >&2
-	echo "To use those files, give --set-aside instead of --copy." >&2
+	echo "They may be an older copy. If $2 has the right files, empty $1." >&2
+	echo "To use those on $1 instead, give --set-aside in place of --copy." >&2
 	exit 1
 fi
 umount $new

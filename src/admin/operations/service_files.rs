@@ -75,10 +75,19 @@ pub(super) fn plan_old_files(
     if let Some(names) = names(machines, &|machine| has_files(machine) && machine.has("has-aside")) {
         return Err(format!("{aside} exists on {names}, so {directory} cannot get that name. Rename or remove it."));
     }
+    // A refusal must not come after the application has stopped.
+    if let Some(device) = copies_to.filter(|_| !is_blank) {
+        plan.on(0, &format!("Make sure that {device} has no other files"), Action::Finish, copy(device, "may"));
+    }
     for unit in &units {
         let is_active = |machine: &Survey| has_files(machine) && machine.has(&format!("is-active {unit}"));
         if let Some(names) = names(machines, &is_active) {
             plan.downtime.push(format!("{unit} is stopped on {names}, until the cluster starts it."));
+            let left = format!(
+                "{unit} stays stopped on {names} until this command succeeds. To give up instead, move the files in \
+                 {aside} back if they are there, and start the unit."
+            );
+            plan.after_failure.push((format!("Stop {unit}"), left));
         }
         plan.on_each(machines, &format!("Stop {unit}"), Action::Run, &|machine| {
             is_active(machine).then(|| format!("systemctl stop -- {}", quote(unit)))

@@ -71,12 +71,22 @@ impl Consent {
         let Err((at, text)) = steps::steps(&plan.steps, hosts, goal, &self.report()) else { return Ok(()) };
         self.report().problem(&Problem { fatal: true, text });
         let has = |steps: &[Step], action: Action| steps.iter().any(|step| step.action == action);
+        let mut ending = (Exit::No, "Correct this, and run the command again: it continues where it stopped.");
+        let mut may_be_active = has(&plan.steps[..at], Action::Propose);
         if has(&plan.steps[..=at], Action::Examine) && has(&plan.steps[at..], Action::Propose) {
             match steps::tidy_up(&plan.undo, hosts, goal, &self.report()) {
-                Ok(outcome) => return Err((outcome.ending().0, outcome.ending().1.into())),
-                Err(text) => self.report().problem(&Problem { fatal: true, text }),
+                Ok(outcome) => (ending, may_be_active) = (outcome.ending(), outcome.may_be_active()),
+                Err(text) => {
+                    may_be_active = plan.steps[at].action == Action::Propose;
+                    self.report().problem(&Problem { fatal: true, text });
+                }
             }
         }
-        Err((Exit::No, "Correct this, and run the command again: it continues where it stopped.".into()))
+        for (text, left) in &plan.after_failure {
+            if !may_be_active && plan.steps[..=at].iter().any(|step| step.text == *text) {
+                self.report().problem(&Problem { fatal: false, text: left.clone() });
+            }
+        }
+        Err((ending.0, ending.1.into()))
     }
 }

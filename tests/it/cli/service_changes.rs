@@ -143,11 +143,22 @@ fn a_new_disk_gets_the_files_of_this_node() {
     machines.expect(
         &format!("{add} --copy --yes"),
         1,
-        &["/dev/sdd has other files, and quorate never overwrites data"],
+        &["Make sure that /dev/sdd has no other files", "/dev/sdd has other files", "may be an older copy"],
     );
     machines.expect(&format!("{add} --set-aside --yes"), 0, &["Service web is running on n2."]);
     assert_eq!(machines.run("n2", "cat /etc/starts"), "web n1\nweb n1\n");
     machines.expect("service remove web --yes", 0, &[]);
+}
+
+#[test]
+fn a_failure_names_the_unit_that_it_leaves_stopped() {
+    let Some(Running { machines, .. }) = &running("a_failure_names_the_unit") else { return };
+    let _disk = Attached::to(machines);
+    machines.stand_in("systemctl", "case $1 in show) echo LoadState=loaded ;; esac");
+    machines.run("n1", "mkdir /etc/www; touch /etc/www/page");
+    machines.stand_in("cp", r#"[ $2 != /etc/www/. ] && exec /bin/cp "$@""#);
+    let add = "service add web --mount /etc/www --unit web.service --disk /dev/sdd --xfs --no-lvm --copy --yes";
+    machines.expect(add, 1, &["web.service stays stopped on n1"]);
 }
 
 #[test]
