@@ -1,6 +1,8 @@
 //! The files that a new mount of a service would hide, such as those that a package has made on each node. None of them
 //! is ever deleted.
 
+use std::path::Path;
+
 use super::session::Session;
 use crate::admin::machines::remote::quote;
 use crate::admin::machines::step::Action;
@@ -66,6 +68,12 @@ pub(super) fn plan_old_files(
         _ => None,
     };
     let Some(occupied) = those("has-files") else { return Ok(()) };
+    if is_nested(service, directory) {
+        return Err(format!(
+            "{directory} has files on {occupied}, which the mount would hide. They are on a file system of the \
+             service, so move them away yourself, and copy them back once the mount is there."
+        ));
+    }
     if *choice == OldFiles::Refuse {
         return Err(format!(
             "{directory} has files on {occupied}, which the mount would hide. Add --copy to fill the new file system \
@@ -108,6 +116,12 @@ pub(super) fn plan_old_files(
         has_files(machine).then(|| command.clone())
     });
     Ok(())
+}
+
+/// Whether the directory lies in another file system of the service. Its files show only while that is mounted.
+pub(super) fn is_nested(service: &Service, directory: &str) -> bool {
+    let contains = |outer: &str| outer != directory && Path::new(directory).starts_with(outer);
+    service.kinds().any(|kind| !matches!(kind, Kind::Requires(_)) && kind.mount_point().is_some_and(contains))
 }
 
 /// Whether the service may run on this machine.

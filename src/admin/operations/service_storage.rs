@@ -5,7 +5,7 @@
 //! before the write.
 
 use super::new_disk::wwid_of;
-use super::service_files::{ACTIVATE, OldFiles, plan_old_files};
+use super::service_files::{ACTIVATE, OldFiles, is_nested, plan_old_files};
 use super::session::{Session, Stop, refusal_of_console};
 use crate::admin::machines::remote::quote;
 use crate::admin::machines::step::{Action, Plan};
@@ -301,8 +301,17 @@ impl Found<'_> {
             (false, true) => OldFiles::SetAside,
             (false, false) => OldFiles::Refuse,
         };
-        if is_in_use && old_files != OldFiles::Refuse {
-            let name = &service.name;
+        let name = &service.name;
+        if is_nested(service, &mount.directory) {
+            if !is_in_use || old_files != OldFiles::Refuse {
+                return Err(format!(
+                    "{} lies in another file system of service {name}, whose files the mount could hide. Run the \
+                     command while the service runs, without --copy and --set-aside.",
+                    mount.directory
+                )
+                .into());
+            }
+        } else if is_in_use && old_files != OldFiles::Refuse {
             return Err(format!("Service {name} may be using those files. Run `quorate service stop {name}`.").into());
         }
         Ok(plan_old_files(

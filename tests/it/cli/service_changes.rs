@@ -131,6 +131,11 @@ fn a_new_disk_gets_the_files_of_this_node() {
     assert!(!machines.expect(&format!("{add} --copy --yes"), 0, &[]).contains(r#""type":"plan""#));
     machines.expect("service add other --mount /etc/other --disk data2 --yes", 5, &["already uses this device"]);
     machines.expect("service edit web --set mount:options=logbufs=8,fast --yes", 1, &["refuses the option `fast`"]);
+    machines
+        .run("n1", "quorate service stop web --yes; truncate -s 32M sde; ln -s $PWD/sde /dev; ln -s sde wwid:naa.sde");
+    machines.run("n1", "cp -r block/sdd block/sde; echo naa.sde >block/sde/device/wwid; echo 65536 >block/sde/size");
+    let nested = "service edit web --mount /etc/www/up --disk /dev/sde --no-lvm --yes";
+    machines.expect(nested, 1, &["/etc/www/up lies in another file system of service web"]);
     machines.expect("service remove web --yes", 0, &["Its files are still on wwid:naa.sdd."]);
 
     // The files that were set aside prove no copy on a file system that is new.
