@@ -173,6 +173,9 @@ fn prepare(session: &mut Session, request: &Request<'_>, is_repeat: bool) -> Res
     let Request { name, edits, storage } = request;
     let before = session.source.cluster()?;
     let old = named(&before, name);
+    if state_of(name).is_some_and(|state| state.in_repair) {
+        return Err(format!("Service {name} is in repair. End the repair first: `quorate service stop {name}`").into());
+    }
     let found = service_storage::find(session, &before, name, storage)?;
     let own = &session.hosts.surveys[0];
     let mount = found.as_ref().map(|found| &found.mount);
