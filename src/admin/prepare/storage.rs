@@ -337,7 +337,7 @@ pub(crate) fn make_for_service(
     if group.is_none() && !plan.is_refused() {
         let (guard, cost) =
             if is_xfs { ("nothing", "") } else { ("only ext4's mmp", " It delays a failover by 22 s.") };
-        plan.warn(format!("Without LVM {guard} keeps root from mounting {path} on a second node.{cost}"));
+        plan.warn(format!("Without LVM {guard} keeps root from mounting {path} where quorate is stopped.{cost}"));
     }
     Ok((format!("Make {text} on {}", machines[0].title(device)), command))
 }
