@@ -592,7 +592,9 @@ pub(super) fn s3_leave_beside_a_failing_heir_is_called_off_again() {
 
 /// S3: a start that outlasts the wait of a leave is no success on a node whose last start has failed.
 pub(super) fn s3_leave_does_not_rely_on_an_heir_whose_start_has_failed() {
-    let mut world = running(&[web(&[2, 3])]);
+    let mut spec = web(&[2, 3]);
+    spec.resources.iter_mut().for_each(|resource| resource.start_ms = 80_000);
+    let mut world = running(&[spec]);
     world.add_defect(Defect::Fails(Start), set(&[3]), DAEMON, 20 * S);
     command(&mut world, Verb::Move, 3);
     wait(&mut world, 60 * S);
