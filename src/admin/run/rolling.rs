@@ -15,7 +15,7 @@ use crate::admin::wait::Wait;
 use crate::api::report::{Health, NodeState, Nodes, Reason, Service, Services, Status};
 use crate::api::{Exit, Failure};
 use crate::base::sort_short;
-use crate::config::Cluster;
+use crate::config::{Cluster, Node};
 use crate::health::Trouble;
 use crate::ui::messages::Count;
 
@@ -134,12 +134,16 @@ impl<'a> Round<'a> {
         self.turns.iter().map(|turn| turn.status.node_name.as_str()).collect()
     }
 
-    /// A sentence for each service that no other node can take over.
+    /// A sentence for each service that no other node can take over, or perhaps cannot.
     pub fn losses(&self) -> Vec<String> {
         let mut losses = Vec::new();
         for name in self.names() {
             let sentence = |it| format!("Service {it} STAYS DOWN while {name} is away: no other node can run it.");
             losses.extend(stranded(&self.services, name).map(sentence));
+            for service in self.services.services.iter().filter(|it| self.has_ignored_warning(it, name)) {
+                let service = &service.name;
+                losses.push(format!("Service {service} is not tried on {name} first, and MAY STAY DOWN there."));
+            }
         }
         losses
     }
@@ -209,6 +213,12 @@ impl<'a> Round<'a> {
         !reason.outage && self.task.ignored.iter().any(|trouble| trouble.as_str() == reason.kind)
     }
 
+    /// A move to such a node would be refused. The service gets there when its own node leaves.
+    fn has_ignored_warning(&self, service: &Service, node: &str) -> bool {
+        let is_warned = |it: &Node| it.name == *node && service.warned.contains(&it.id.get());
+        self.task.ignored.contains(&Trouble::Standby) && self.cluster.nodes.iter().any(is_warned)
+    }
+
     /// Whether each node is a member that is online, or is off and fenced.
     fn lacks_only_off(&self, turn: &Turn<'_>) -> bool {
         let Ok(nodes) = ask::<Nodes>(turn.machine, "nodes") else { return false };
@@ -226,10 +236,7 @@ impl<'a> Round<'a> {
         // The time since the last turn may have brought trouble.
         let mut before = self.await_health(turn, None)?;
         // If the command breaks a service, that shows while this node can still run it.
-        // A move to a node with a warning would be refused, while a leave tries that node and stays if it fails.
-        if !before.health.reasons.iter().any(|reason| reason.kind == Trouble::Standby.as_str()) {
-            self.move_services(turn, done, report)?;
-        }
+        self.move_services(turn, done, report)?;
         for errand in &self.task.before {
             self.run_errand(turn, errand, report)?;
             before = self.await_health(turn, None)?;
@@ -322,7 +329,8 @@ impl<'a> Round<'a> {
                 continue;
             }
             loads.sort_unstable();
-            let Some((load, to)) = loads.iter_mut().find(|(_, to)| turn.may_move(service, to)) else { continue };
+            let may_move = |to: &str| !self.has_ignored_warning(service, to) && turn.may_move(service, to);
+            let Some((load, to)) = loads.iter_mut().find(|(_, to)| may_move(to)) else { continue };
             self.step(
                 turn,
                 &format!("moving {} to {to}", service.name),
