@@ -52,10 +52,12 @@ pub(super) fn plan_old_files(
         let script = quote(include_str!("copy-files.sh"));
         format!("set -- {device} {directory} {mode}\n{ACTIVATE}unshare --mount sh -ec {script} copy \"$@\"")
     };
+    let runs_a_unit =
+        |machine: &Survey| has_files(machine) && units.iter().any(|unit| machine.has(&format!("is-active {unit}")));
     let copies_to = match choice {
         OldFiles::CopyTo(device) if has_files(own) => Some(device),
-        // An interrupted run may have copied the files before it has set them aside.
-        OldFiles::CopyTo(device) if own.has("has-aside") && !is_blank => {
+        // An interrupted run may have copied the files before it has set them aside. It has stopped all units then.
+        OldFiles::CopyTo(device) if own.has("has-aside") && !is_blank && !machines.iter().any(runs_a_unit) => {
             plan.on(0, &format!("Make sure that {device} has the files"), Action::Finish, copy(device, "done"));
             None
         }
