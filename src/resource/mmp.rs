@@ -41,7 +41,8 @@ impl Mmp {
     pub fn explain(&self, path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
         let (name, node) = (path.display(), &self.node);
         cx.note(format_args!(
-            "mmp delays each failover, and adds to the guards only where quorate is stopped; `tune2fs -O ^mmp` removes it"
+            "mmp delays each failover, and adds to the guards only where quorate is stopped; `tune2fs -O ^mmp` \
+             removes it"
         ));
         match self.sequence {
             SEQUENCE_CLEAN => {}
