@@ -98,6 +98,21 @@ pub(crate) fn as_step(script: &str, finishes: bool) -> String {
     format!("{trap}{PREPARE}; {apart}flock --close /run/quorate/step.lock sh -c {}", quote(script))
 }
 
+/// Runs a script only after all its input has arrived. The input of an interrupted command just ends, and the first
+/// part of a configuration may be a valid one.
+pub(crate) fn with_whole_input(script: String, bytes: usize) -> String {
+    if bytes == 0 {
+        return script;
+    }
+    // The file is in memory and has no name, since it may hold the cluster's secret.
+    format!(
+        "mkdir -p -m 755 /run/quorate; file=$(mktemp -p /run/quorate) || exit\n\
+         exec 8<$file 9>$file; rm $file; cat >&9\n\
+         [ $(stat -Lc %s /proc/self/fd/9) = {bytes} ] || {{ echo 'The input is not complete.' >&2; exit 1; }}\n\
+         cat <&8 | {{ {script}; }} 8<&- 9>&-"
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

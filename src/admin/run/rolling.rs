@@ -8,8 +8,7 @@ use serde::de::DeserializeOwned;
 use smol::block_on;
 
 use super::report::Report;
-use super::steps::with_whole_input;
-use crate::admin::machines::lock::as_step;
+use crate::admin::machines::lock::{as_step, with_whole_input};
 use crate::admin::machines::remote::{Machine, quote};
 use crate::admin::wait::Wait;
 use crate::api::report::{Health, NodeState, Nodes, Reason, Service, Services, Status};

@@ -81,21 +81,6 @@ fn one(step: &Step, hosts: &Hosts, goal: &mut Goal, report: &Report) -> Result<(
     }
 }
 
-/// Runs a script only after all its input has arrived. The input of an interrupted command just ends, and the first
-/// part of a configuration may be a valid one.
-pub(super) fn with_whole_input(script: String, bytes: usize) -> String {
-    if bytes == 0 {
-        return script;
-    }
-    // The file is in memory and has no name, since it may hold the cluster's secret.
-    format!(
-        "mkdir -p -m 755 /run/quorate; file=$(mktemp -p /run/quorate) || exit\n\
-         exec 8<$file 9>$file; rm $file; cat >&9\n\
-         [ $(stat -Lc %s /proc/self/fd/9) = {bytes} ] || {{ echo 'The input is not complete.' >&2; exit 1; }}\n\
-         cat <&8 | {{ {script}; }} 8<&- 9>&-"
-    )
-}
-
 /// Returns the standard output of each command. It is empty unless the step compares.
 fn commands(step: &Step, hosts: &Hosts, goal: &Goal, report: &Report) -> Result<Vec<String>, String> {
     let input = match &step.action {
@@ -107,7 +92,7 @@ fn commands(step: &Step, hosts: &Hosts, goal: &Goal, report: &Report) -> Result<
     };
     let reported = std::cell::Cell::new(Instant::now());
     let outcomes = tasks::all(step.commands.iter().map(async |(at, command)| {
-        let script = with_whole_input(script_of(step, command), input.len());
+        let script = lock::with_whole_input(script_of(step, command), input.len());
         smol::future::or(hosts.links[*at].run_with(&script, &input, STEP_TIMEOUT_S), async {
             loop {
                 smol::Timer::after(PROGRESS).await;
