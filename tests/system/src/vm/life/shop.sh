@@ -4,7 +4,7 @@ set -e -o pipefail
 
 # Debian's wrapper of psql takes seconds under emulation.
 sql() {
-	/usr/lib/postgresql/*/bin/psql -h 10.0.0.50 -U postgres -XqAt -v ON_ERROR_STOP=1 "$@"
+	"/usr/lib/postgresql/$(ls /etc/postgresql)/bin/psql" -h 10.0.0.50 -U postgres -XqAt -v ON_ERROR_STOP=1 "$@"
 }
 
 # Does in the system's tree the first step of the recipe, and copies the playbook from the manual that is installed.
@@ -14,7 +14,7 @@ prepare() {
 	mkdir /var/lib/postgresql
 	awk '/^```/ { is_yaml = /yaml/; next } is_yaml' /usr/share/doc/quorate/guide/automation.md >/root/play.yml
 	printf '%s\n' '[cluster]' 'node1 ansible_connection=local' node2 >/root/inventory
-	printf '%s\n' '#!/bin/sh' 'echo "$QUORATE_TEXT" >>/root/paged' >/usr/local/sbin/page-admin
+	printf '%s\n' '#!/bin/sh' 'printenv QUORATE_TEXT >>/root/paged' >/usr/local/sbin/page-admin
 	chmod +x /usr/local/sbin/page-admin
 }
 
