@@ -86,7 +86,7 @@ pub(super) fn plan_old_files(
         return Err(format!("{aside} exists on {names}, so {directory} cannot get that name. Rename or remove it."));
     }
     // A refusal must not come after the application has stopped.
-    if let Some(device) = copies_to.filter(|_| !is_blank) {
+    if !is_blank && let Some(device) = copies_to {
         plan.on(0, &format!("Make sure that {device} has no other files"), Action::Finish, copy(device, "may"));
     }
     for unit in &units {
