@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn a_holder_outlasts_a_renewal_and_ends_in_a_silence() {
-        let script = format!("{}; echo ended; cat", hold(1).replace("do :", "do echo renewed"));
+        let script = format!("{}; echo ended; cat", hold(5).replace("do :", "do echo renewed"));
         block_on(async {
             let mut holder = Machine::local().start(&format!("read -r _; {script}")).await.unwrap();
             holder.send("begin\nrenew", ANSWER_S).await.unwrap();
