@@ -198,6 +198,25 @@ fn rolling_names_outages_and_moves_services_before_its_command() {
 }
 
 #[test]
+fn rolling_ignores_the_warning_of_a_standby_only_for_its_own_service() {
+    let db = "[[service]]\nname = \"db\"\nnodes = [\"n1\", \"n2\"]\nresource = [{ kind = \"port\", port = 8001 }]\n";
+    let Some(Running { machines, .. }) = &Running::new("rolling_ignores_the_warning", db) else { return };
+    let restart = "quorate leave --yes --to-restart && touch /etc/start && quorate wait --active";
+    machines.stand_in("systemctl", &format!("[ $1 != restart ] || {{ {restart}; }}"));
+    // The agent Dummy validates that it can write its state, and n2 has no directory for that.
+    machines.run("n1", "mkdir /etc/state; quorate service move db n1 --yes");
+    machines.expect("service add web --agent 'heartbeat:Dummy state=/etc/state/web' --nodes n1,n2 --yes", 0, &[]);
+    wait_until("n2 has warned", || machines.run("n1", "quorate status; :").contains("web may fail to start on n2"));
+
+    // The command fails on n1, which ends the round before that node leaves.
+    machines.run("n2", "touch /etc/upgradable");
+    let round = "cluster restart --yes --timeout 60 --ignore standby --before 'test -e /etc/upgradable'";
+    machines.expect(round, 1, &["web is not tried on n2 first", "Stopped at n1: running the command has failed"]);
+    let services: Services = serde_json::from_str(&machines.run("n1", "quorate services --json")).unwrap();
+    assert_eq!(["db", "web"].map(|name| services.named(name).unwrap().owner.as_deref()), [Some("n2"), Some("n1")]);
+}
+
+#[test]
 fn the_playbook_of_the_guide_changes_nothing_in_its_second_run() {
     let Some(machines) = Machines::new("the_playbook_of_the_guide") else { return };
     let guide = fs::read_to_string("docs/guide/automation.md").unwrap();
