@@ -167,6 +167,22 @@ fn a_failure_names_the_unit_that_it_leaves_stopped() {
 }
 
 #[test]
+fn no_copy_is_resumed_while_the_unit_runs_on_another_node() {
+    let Some(Running { machines, .. }) = &running("no_copy_is_resumed") else { return };
+    let _disk = Attached::to(machines);
+    machines.expect("disk add /dev/sdd --yes", 0, &[]);
+    // An interrupted run has set the files of n1 aside, but not those of n2.
+    machines.run("n1", "mkfs.ext4 -q sdd; mkdir /etc/www.before-quorate");
+    machines.run("n2", "mkdir /etc/www; touch /etc/www/page");
+    machines
+        .stand_in("systemctl", "case $* in show*) echo LoadState=loaded ;; *is-active*web*) test -e /etc/runs; esac");
+    let add = "service add web --mount /etc/www --unit web.service --disk /dev/sdd --no-lvm --copy --dry-run";
+    machines.expect(add, 0, &["Make sure that /dev/sdd has the files"]);
+    machines.run("n2", "touch /etc/runs");
+    machines.expect(add, 1, &["Run the command on the node that has them"]);
+}
+
+#[test]
 fn only_a_blank_disk_or_volume_without_another_purpose_is_formatted() {
     let Some(Running { machines, .. }) = &running("only_a_blank_disk_or_volume") else { return };
     let _disk = Attached::to(machines);
