@@ -105,6 +105,17 @@ fn a_stopped_service_stays_stopped_under_a_new_name() {
 }
 
 #[test]
+fn a_service_in_repair_cannot_be_edited() {
+    let Some(Running { machines, .. }) = &running("a_service_in_repair") else { return };
+    let _disk = Attached::to(machines);
+    machines.expect("service add web --mount /etc/www --disk /dev/sdd --no-lvm --nodes n1 --yes", 0, &[]);
+    machines.run("n1", "quorate service stop web --yes && quorate service repair web");
+    machines.expect("service edit web --port 8001 --yes", 1, &["Service web is in repair. End the repair first"]);
+    machines.run("n1", "quorate service stop web --yes");
+    machines.expect("service edit web --port 8001 --dry-run", 0, &[]);
+}
+
+#[test]
 fn a_new_disk_gets_the_files_of_this_node() {
     let Some(Running { machines, .. }) = &running("a_new_disk_gets_the_files") else { return };
     let _disk = Attached::to(machines);
