@@ -565,6 +565,19 @@ fn the_job_of_a_timer_runs_only_with_it_and_need_not_be_active() {
 }
 
 #[test]
+fn a_downgrade_to_0_2_lifts_only_the_guards_of_jobs() {
+    isolated(|| {
+        let units = ["dump.service", "inbox.service", "dump.timer", "inbox.path", "web.service"];
+        units.into_iter().for_each(|unit| Unit(unit).guard().unwrap());
+        let guarded = || units.map(|unit| exists(&format!("/run/systemd/system.control/{unit}.d/50-quorate.conf")));
+        sh("sh dist/debian/DEBIAN/prerm upgrade 0.20.0");
+        assert_eq!(guarded(), [true; 5]);
+        sh("sh dist/debian/DEBIAN/prerm upgrade 0.2.0");
+        assert_eq!(guarded(), [false, false, true, true, true]);
+    });
+}
+
+#[test]
 fn a_job_may_have_another_name_and_come_before_its_timer() {
     isolated(|| {
         let [timer, job] = timer_and_job("backup.service");
