@@ -394,6 +394,11 @@ impl Lab {
         self.switch.cut(from, to);
     }
 
+    /// Drops only TCP from one node to another.
+    pub fn cut_tcp(&self, from: u8, to: u8) {
+        self.switch.cut_tcp(from, to);
+    }
+
     /// Splits the network into these sets. Nodes in no set are isolated.
     pub fn partition(&self, sets: &[&[u8]]) {
         self.switch.partition(sets);

@@ -31,6 +31,8 @@ struct Shared {
     nodes: Vec<(u8, PathBuf)>,
     /// Pairs (from, to) whose frames are dropped.
     cut: Mutex<HashSet<(u8, u8)>>,
+    /// Pairs (from, to) of whose frames only those with TCP are dropped.
+    cut_tcp: Mutex<HashSet<(u8, u8)>>,
     /// Nodes whose pings the router ignores.
     unanswered: Mutex<HashSet<u8>>,
     stop: AtomicBool,
@@ -62,6 +64,7 @@ impl Switch {
         let shared = Arc::new(Shared {
             nodes: nodes.iter().map(|&node| (node, socket_paths(run, node).0)).collect(),
             cut: Mutex::default(),
+            cut_tcp: Mutex::default(),
             unanswered: Mutex::default(),
             stop: AtomicBool::new(false),
         });
@@ -86,6 +89,11 @@ impl Switch {
         self.shared.cut().insert((from, to));
     }
 
+    /// Drops TCP from `from` to `to`. That cuts the DLM, and lets heartbeats pass.
+    pub fn cut_tcp(&self, from: u8, to: u8) {
+        self.shared.cut_tcp().insert((from, to));
+    }
+
     /// Makes the router ignore the pings of these nodes only.
     pub fn drop_pings(&self, of: &[u8]) {
         *self.shared.unanswered() = of.iter().copied().collect();
@@ -94,6 +102,7 @@ impl Switch {
     /// Undoes all cuts and partitions.
     pub fn heal(&self) {
         self.shared.cut().clear();
+        self.shared.cut_tcp().clear();
     }
 
     /// Permits traffic only within each of these sets. Nodes in no set are isolated.
@@ -118,6 +127,10 @@ impl Drop for Switch {
 impl Shared {
     fn cut(&self) -> std::sync::MutexGuard<'_, HashSet<(u8, u8)>> {
         self.cut.lock().expect("the lock is not poisoned")
+    }
+
+    fn cut_tcp(&self) -> std::sync::MutexGuard<'_, HashSet<(u8, u8)>> {
+        self.cut_tcp.lock().expect("the lock is not poisoned")
     }
 
     fn unanswered(&self) -> std::sync::MutexGuard<'_, HashSet<u8>> {
@@ -154,12 +167,18 @@ impl Shared {
         let addressee = addressee(frame, &self.nodes);
         for (to, socket) in &self.nodes {
             let wanted = *to != from && addressee.is_none_or(|addressee| addressee == *to);
-            if wanted && !self.cut().contains(&(from, *to)) {
+            let is_filtered = is_tcp(frame) && self.cut_tcp().contains(&(from, *to));
+            if wanted && !is_filtered && !self.cut().contains(&(from, *to)) {
                 // Fails if the VM is off or its queue is full. The frame is lost then, which Ethernet permits.
                 let _ = out.send_to(frame, socket);
             }
         }
     }
+}
+
+/// Whether a frame has TCP in IPv4 without options.
+fn is_tcp(frame: &[u8]) -> bool {
+    frame.len() >= 54 && frame[12..15] == [0x08, 0x00, 0x45] && frame[23] == 6
 }
 
 /// The receiver of a frame; `None` for all nodes (broadcast, multicast, or an unknown address).
@@ -183,8 +202,8 @@ struct Syns {
 impl Syns {
     /// Whether this frame of the gateway is a SYN, but not that of a new connection.
     fn is_stale(&mut self, frame: &[u8]) -> bool {
-        // IPv4 without options, TCP, and no flag but SYN.
-        if frame.len() < 54 || frame[12..15] != [0x08, 0x00, 0x45] || frame[23] != 6 || frame[47] != 0x02 {
+        // No flag but SYN.
+        if !is_tcp(frame) || frame[47] != 0x02 {
             return false;
         }
         let sequence = u32::from_be_bytes([frame[38], frame[39], frame[40], frame[41]]);

@@ -183,7 +183,7 @@ pub fn remount(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
 }
 
 /// A kernel that has erased the slots must not begin the next recovery. The exchange takes milliseconds. To hold it
-/// open, the lowest node, which collects the slots, waits for two that do not reach each other.
+/// open, the lowest node, which collects the slots, waits for two whose kernels do not reach each other.
 pub fn slots(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     let (ids, watch) = (stage.ids(), stage.watch);
     let [low, ..] = ids[..] else { bail!("no nodes") };
@@ -193,7 +193,7 @@ pub fn slots(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     stage.unmount(&[mounts])?;
     stage.works_on(&[low, stays, falls])?;
     let (console, lines) = (watch.marks(), stage.marks()?);
-    watch.lab.cut(stays, falls);
+    watch.lab.cut_tcp(stays, falls);
     stage.begin_mount(mounts)?;
     stage.wait_for_kernel_line(low, &format!("dlm_recover_members {} nodes", ids.len()), &lines)?;
     Fault::Kill.inject(stage, falls)?;
