@@ -181,8 +181,6 @@ pub struct Options {
     pub lockspaces: u8,
     /// The number of services in the first configuration, 0..=16.
     pub services: u8,
-    /// Guards may fail, programs may open the devices of services, and operators may repair them.
-    pub repairs: bool,
     /// The mean time between two application writes.
     pub app_every: Micros,
     /// Operators change the configuration of the running cluster.
@@ -252,7 +250,6 @@ impl Options {
             drift_ppm: 0,
             lockspaces: 0,
             services: 0,
-            repairs: true,
             no_wall_clock: false,
             late_after_reboot: false,
             app_every: 300 * MS,
@@ -433,19 +430,6 @@ impl Options {
         if self.personality == Personality::Nvme && rng.below(3) == 0 {
             self.target_aborts = false;
         }
-    }
-
-    /// Undoes `draw_media`, for a seed that reaches its case only without those draws.
-    #[must_use]
-    pub fn without_media(mut self) -> Options {
-        self.trust_abort = self.queued_writes_ms == QUEUED_WRITES_MS;
-        self.timing.max_disk_stall_ms = TIMING.max_disk_stall_ms;
-        self.faults.retain(|fault| !fault.of_media());
-        if self.personality == Personality::Scst {
-            self.personality = Personality::Spc4;
-        }
-        self.target_aborts |= self.personality == Personality::Nvme;
-        Options { named_by_wwid: true, unfenced_mounts: false, ..self }
     }
 
     /// The longest time that a fence waits for queued writes if no command fails.

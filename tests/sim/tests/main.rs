@@ -1,5 +1,5 @@
-//! The simulator's tests but seeds.rs, as one program. `cargo xtask test sim` builds them with the profile `sim`, like
-//! the simulator itself.
+//! The simulator's tests, as one program. `cargo xtask test sim` builds them with the profile `sim`, like the simulator
+//! itself.
 
 mod calm;
 mod coverage;

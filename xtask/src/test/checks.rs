@@ -15,7 +15,7 @@ use crate::package::{deb, rpm};
 use crate::{apt, paths, process, release};
 
 /// The simulator's tests that play random worlds. The others are directed scenarios, and tests of its own parts.
-const RANDOM_WORLDS: [&str; 3] = ["kept_seeds_", "coverage::", "plocks::"];
+const RANDOM_WORLDS: [&str; 2] = ["coverage::", "plocks::"];
 /// The one test of the fuzz targets that is a search.
 const MUTATIONS: &str = "mutations_of_the_corpus";
 /// Most unit tests that take time wait for processes, so more of them run at once than there are processors.

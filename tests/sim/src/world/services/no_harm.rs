@@ -171,7 +171,6 @@ impl World {
         }
         if let Command::Request(by, request) = command
             && request.verb == Verb::Stop
-            && self.options.repairs
             && self.checker.violation.is_none()
         {
             self.play_repair(by, request, &mut truth);

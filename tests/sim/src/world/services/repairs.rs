@@ -62,7 +62,7 @@ fn request(verb: Verb, service: ServiceId, node: Option<NodeId>) -> ServiceReque
 impl World {
     /// Lets the next work on a device happen if it is due.
     pub(super) fn work_on_devices(&mut self) {
-        let is_on = self.options.repairs && self.has_incidents();
+        let is_on = self.has_incidents();
         let Repairs { rng, works, every, next } = &mut self.services.repairs;
         if !is_on || works.is_empty() || self.now < *next {
             return;
