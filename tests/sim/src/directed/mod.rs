@@ -11,6 +11,7 @@ use quorate::scsi::PrCommand;
 use quorate::scsi::target::Personality;
 use quorate::wire::Message;
 
+mod accepted;
 mod arbitration;
 mod commands;
 mod configurations;
@@ -55,6 +56,7 @@ mod strays;
 mod taints;
 mod take_backs;
 
+use accepted::*;
 use arbitration::*;
 use commands::*;
 use configurations::*;
