@@ -30,6 +30,8 @@ pub struct Cx {
     pub reads: Reads,
     /// See `Event::MissesLargeFrames`.
     pub misses_large_frames: bool,
+    /// See `Event::OffLockNetwork`.
+    pub is_off_lock_network: bool,
     pub packets: Packets,
     /// The last test of the clients' network.
     pub uplink: Uplink,
@@ -94,6 +96,7 @@ impl Cx {
             score: Score { sum: u16::MAX, passed_ms: None },
             reads: Reads::default(),
             misses_large_frames: false,
+            is_off_lock_network: false,
             packets: Packets::Pass,
             uplink: Uplink { grade: Grade::Good, tested_ms: u64::MAX },
             load: NodeFlags::empty(),

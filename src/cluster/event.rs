@@ -105,6 +105,8 @@ pub enum Event<'a> {
     Leave,
     /// Whether the small frames of every peer arrive, and their large ones do not.
     MissesLargeFrames(bool),
+    /// Whether peers are heard only on the second network. The kernel's DLM uses the first.
+    OffLockNetwork(bool),
     /// The agent's knowledge of this machine's own packets has changed.
     Packets(Packets),
     /// The heuristics' score changed.

@@ -326,6 +326,12 @@ impl Peers {
         self.on_one_network().iter().filter(lags).collect()
     }
 
+    /// Has the first network carried no frame of any node for `lag_ms`, while another one has?
+    pub fn hears_none_on_first_network(&self, lag_ms: u64) -> bool {
+        let first_ms = self.heard_ms.iter().map(|networks| networks[0]).max().unwrap_or(0);
+        self.heard_ms.as_flattened().iter().any(|heard_ms| *heard_ms > first_ms + lag_ms)
+    }
+
     /// Call this after each batch of frames. True during a flood of invalid frames.
     pub fn take_flood(&mut self) -> bool {
         self.verifier.take_flood()

@@ -122,6 +122,8 @@ pub struct Agent {
     reads: Reads,
     /// The last `Event::MissesLargeFrames`.
     misses_large_frames: bool,
+    /// The last `Event::OffLockNetwork`.
+    is_off_lock_network: bool,
     /// The kernel has refused all frames of the last second.
     frames_are_refused: bool,
     /// The last `Event::Packets`.
@@ -274,6 +276,7 @@ impl Agent {
             probes: Box::new(probes),
             reads: Reads::default(),
             misses_large_frames: false,
+            is_off_lock_network: false,
             frames_are_refused: false,
             packets: Packets::Pass,
             uplink: UplinkTests::start()?,

@@ -29,6 +29,7 @@ impl Agent {
         if self.operator.is_behind(self.event_log.ring().next_number()) {
             self.event_log.learn_service_names(&self.cluster);
         }
+        self.watch_lock_network();
         if now_ms >= self.look_ms {
             self.look_ms = now_ms + LOOK_MS;
             self.installed.read_again();
@@ -120,6 +121,17 @@ impl Agent {
         if misses != self.misses_large_frames {
             self.misses_large_frames = misses;
             self.step(Event::MissesLargeFrames(misses));
+        }
+    }
+
+    /// Tells the core when the first network misses a heartbeat of every peer, and when it works again.
+    fn watch_lock_network(&mut self) {
+        let timing = &self.cluster.timing;
+        let lag_ms = u64::from(timing.heartbeat_ms) + timing.jitter_ms();
+        let is_off = self.machine.peers.hears_none_on_first_network(lag_ms);
+        if is_off != self.is_off_lock_network && self.leaving != Leaving::Gone {
+            self.is_off_lock_network = is_off;
+            self.step(Event::OffLockNetwork(is_off));
         }
     }
 

@@ -9,7 +9,7 @@ use crate::base::limits::LOCKSPACES_MAX;
 use crate::base::{Change, LockspaceCommand, LockspaceError, LockspaceName, NodeId, NodeSet, ViewId};
 use crate::cluster::cx::Cx;
 use crate::cluster::event::{Action, Op, SelfFence};
-use crate::cluster::rules::prospects::unlinked_ends;
+use crate::cluster::rules::prospects::{linked_ms, unlinked_ends};
 use crate::cluster::rules::{departure, quorum};
 use crate::cluster::state::State;
 use crate::cluster::step::Step;
@@ -70,6 +70,11 @@ impl Lockspaces {
             .into_iter()
             .flatten()
             .min()
+    }
+
+    /// Could the next frame of a peer let a change go on?
+    pub fn awaits_frames(&self) -> bool {
+        self.lockspaces.doubts_links()
     }
 
     pub fn gate_opened(&mut self) {
@@ -142,6 +147,7 @@ impl Lockspaces {
     pub fn poll(&mut self, cx: &Cx, state: &State, step: &mut Step<'_>) {
         let Some(node) = node_state(cx, state) else { return };
         self.lockspaces.hold_unfenced(|other, incarnation| departure::may_still_run(cx, state, other, incarnation));
+        self.lockspaces.doubt_links(&node, |nodes| linked_ms(cx, state, nodes), cx.is_off_lock_network);
         if quorum::led_view(state).is_some() {
             self.coordinate(&node, &|nodes| unlinked_ends(cx, state, nodes), step);
         }

@@ -43,6 +43,10 @@ struct Lockspace {
     entered: bool,
     /// The last change for which a stop was ordered. This node never starts an older one.
     promised: Change,
+    /// When that order arrived.
+    promised_ms: u64,
+    /// A link that its recovery needs may be broken, and the coordinator may not know.
+    doubts_links: bool,
     /// The start that was ordered for the promised change, until it is carried out.
     order: Option<LockspaceOrder>,
     /// The last change for which the kernel was started, with its members.
@@ -177,6 +181,8 @@ impl LocalLockspaces {
             kernel: Kernel::Entering,
             entered: false,
             promised: Change::ZERO,
+            promised_ms: 0,
+            doubts_links: false,
             order: None,
             started: None,
             failed: Change::ZERO,
@@ -225,6 +231,27 @@ impl LocalLockspaces {
         if has_changed {
             self.changed();
         }
+    }
+
+    /// Withholds the report of each stop until the links have worked at the time of its order. `linked_ms`: until when
+    /// those to some nodes have. `is_off_network`: the others are heard, but not on the network that the kernel uses.
+    pub fn doubt_links(&mut self, state: &NodeState<'_>, linked_ms: impl Fn(NodeSet) -> u64, is_off_network: bool) {
+        let mut has_changed = false;
+        for lockspace in self.table.iter_mut().flatten() {
+            let awaits_start = lockspace.kernel != Kernel::Running && !lockspace.leaving;
+            let partners = if awaits_start { lockspace.partners(state) } else { NodeSet::EMPTY };
+            let needed_ms = if lockspace.promised == Change::ZERO { state.now_ms } else { lockspace.promised_ms };
+            let doubts = !partners.is_empty() && (is_off_network || linked_ms(partners) < needed_ms);
+            has_changed |= core::mem::replace(&mut lockspace.doubts_links, doubts) != doubts;
+        }
+        if has_changed {
+            self.changed();
+        }
+    }
+
+    /// Does any lockspace wait for a sign that the links work?
+    pub fn doubts_links(&self) -> bool {
+        self.table.iter().flatten().any(|lockspace| lockspace.doubts_links)
     }
 
     /// The nodes for which any lockspace is held.
@@ -282,6 +309,7 @@ impl LocalLockspaces {
         match order {
             LockspaceOrder::Stop if change > lockspace.promised => {
                 lockspace.promised = change;
+                lockspace.promised_ms = state.now_ms;
                 lockspace.order = None;
                 self.changed();
             }
@@ -362,11 +390,9 @@ impl LocalLockspaces {
         lockspaces.chain([self.disconnect_not_before_ms]).filter(|at| *at > now_ms).min()
     }
 
-    /// The report to the coordinator of this view. While the gate is closed no lockspace can be started here, so those
-    /// that the kernel is waiting to enter are left out. Otherwise the other members would wait for this node.
+    /// The report to the coordinator of this view.
     pub fn report(&self, state: &NodeState<'_>) -> impl Iterator<Item = LockspacesPage> {
-        let is_reported = |lockspace: &&Lockspace| state.gate_open || lockspace.kernel != Kernel::Entering;
-        let mut rest = self.table.iter().flatten().filter(is_reported);
+        let mut rest = self.table.iter().flatten().filter(|lockspace| lockspace.is_reported(state));
         let (view, count) = (state.view.id, rest.clone().count().div_ceil(PAGE_LOCKSPACES_MAX).max(1) as u8);
         (0..count).map(move |index| {
             let lockspaces = core::array::from_fn(|_| rest.next().map(|lockspace| self.report_of(lockspace, view)));
@@ -389,6 +415,7 @@ impl LocalLockspaces {
             stopped: match lockspace.kernel {
                 // This holds the other members too, which may not know of the danger.
                 _ if !lockspace.held_for.is_empty() => 0,
+                _ if lockspace.doubts_links => 0,
                 Kernel::Entering | Kernel::Stopped if !busy && !lockspace.was_started_for(lockspace.promised) => {
                     number_in_view(lockspace.promised)
                 }
@@ -456,6 +483,23 @@ impl Default for LocalLockspaces {
 impl Lockspace {
     fn was_started_for(&self, change: Change) -> bool {
         self.started.is_some_and(|(started, _)| started == change)
+    }
+
+    /// The other members with which it may be started. A kernel that waits to enter does not know who has it.
+    fn partners(&self, state: &NodeState<'_>) -> NodeSet {
+        let others = state.view.members.without(NodeSet::of(state.me));
+        let Some((_, roster)) = &self.started else { return others };
+        let has_it = |node: &NodeId| state.view.has_member(*node, roster.incarnations.of(*node));
+        roster.members.intersection(others).iter().filter(has_it).collect()
+    }
+
+    /// A lockspace that this node cannot enter yet is left out of its report, or the other members would stop for it.
+    /// After a promise it has to stay in, since a start may be on its way.
+    fn is_reported(&self, state: &NodeState<'_>) -> bool {
+        if self.kernel != Kernel::Entering {
+            return true;
+        }
+        state.gate_open && (!self.doubts_links || self.promised != Change::ZERO)
     }
 
     /// Must the kernel stop? True if a stop was ordered or the start has failed, if a member of the lockspace is not a

@@ -103,7 +103,8 @@ impl Node {
         let Some(last) = self.state.peers.of(from).heartbeat else { return };
         let punctual = self.policy.detector.is_punctual(&self.cx, from);
         self.on_heartbeat(from, &Heartbeat { number, echo, ..last }, step);
-        step.routine = punctual && self.state.peers.is_alive(from) && !step.progressed && !self.cx.is_over();
+        let is_news = step.progressed || self.lockspaces.awaits_frames();
+        step.routine = punctual && self.state.peers.is_alive(from) && !is_news && !self.cx.is_over();
         self.policy.heartbeats.follow_pacer(&self.cx, &self.state, from);
     }
 

@@ -119,6 +119,7 @@ impl Node {
             Event::Tick => {}
             Event::Score(score) => self.cx.score = score,
             Event::MissesLargeFrames(misses) => self.cx.misses_large_frames = misses,
+            Event::OffLockNetwork(is_off) => self.cx.is_off_lock_network = is_off,
             Event::Packets(packets) => {
                 self.cx.packets = packets;
                 step.slot_changed();

@@ -46,6 +46,19 @@ pub fn unlinked_ends(cx: &Cx, state: &State, nodes: NodeSet) -> NodeSet {
     nodes.iter().map(ends_at).fold(NodeSet::EMPTY, NodeSet::union)
 }
 
+/// Until when no heartbeat or echo of these peers was overdue, apart from those whose loss the coordinator knows of.
+pub fn linked_ms(cx: &Cx, state: &State, mut peers: NodeSet) -> u64 {
+    if state.member.coordinator().is_some_and(|node| node == cx.me() || state.peers.knows_of_losses(node)) {
+        peers = peers.intersection(state.peers.alive());
+    }
+    let last_sign_ms = |node| {
+        let echo_ms = state.peers.echoed_ms(node).map(|sent_ms| sent_ms + cx.heartbeat_ms());
+        state.peers.of(node).frame_ms.min(echo_ms).unwrap_or(0)
+    };
+    let oldest_ms = peers.iter().map(last_sign_ms).min();
+    oldest_ms.map_or(u64::MAX, |at_ms| at_ms + cx.heartbeat_ms() + cx.settings.timing.jitter_ms())
+}
+
 /// Two of these nodes that do not hear each other, unless a third one hears all and so could lead them.
 fn broken_link(cx: &Cx, state: &State, nodes: NodeSet) -> Option<(NodeId, NodeId)> {
     let unheard_by = |node| nodes.without(heard_by(cx, state, node)).first();

@@ -122,6 +122,8 @@ pub struct Peers {
     heard: NodeSet,
     /// Number of the last heartbeat sent.
     number: u32,
+    /// Number of the first heartbeat after a peer was last lost.
+    loss_number: u32,
     sent: [Sent; SENT_RING],
     /// The first heartbeat that had the contents of the latest one.
     unchanged_since: Option<Heartbeat>,
@@ -171,6 +173,7 @@ impl Peers {
             punctual: NodeSet::EMPTY,
             heard: NodeSet::EMPTY,
             number: 0,
+            loss_number: 0,
             sent: [Sent { at_ms: 0, stalled_ms: 0 }; SENT_RING],
             unchanged_since: None,
             stalled_ms: 0,
@@ -232,7 +235,14 @@ impl Peers {
         self.alive.set(node, alive);
         if alive {
             self.of_mut(node).alive_since_ms = now_ms;
+        } else {
+            self.loss_number = self.next_number();
         }
+    }
+
+    /// Has this peer heard from this node of every peer that it has lost?
+    pub fn knows_of_losses(&self, node: NodeId) -> bool {
+        self.of(node).heartbeat.is_some_and(|last| last.echo >= self.loss_number)
     }
 
     /// Those of these nodes that are not heard now, whether or not their silence is tolerated.
@@ -286,6 +296,16 @@ impl Peers {
         self.sent[self.number as usize % SENT_RING].at_ms
     }
 
+    /// When the heartbeat was sent that this peer has last echoed; `None` if that is too long ago.
+    pub fn echoed_ms(&self, node: NodeId) -> Option<u64> {
+        self.sent_with(self.of(node).heartbeat?.echo).map(|sent| sent.at_ms)
+    }
+
+    fn sent_with(&self, number: u32) -> Option<Sent> {
+        let age = self.number.wrapping_sub(number);
+        (number != 0 && (age as usize) < SENT_RING).then(|| self.sent[number as usize % SENT_RING])
+    }
+
     /// Has this process sent a heartbeat with this number?
     pub fn has_sent(&self, number: u32) -> bool {
         number <= self.number
@@ -331,11 +351,7 @@ impl Peers {
             peer.left_op.get_or_insert(op);
         }
         peer.acked_view = peer.acked_view.max(heartbeat.acked_view);
-        let age = self.number.wrapping_sub(heartbeat.echo);
-        if heartbeat.echo == 0 || (age as usize) >= SENT_RING {
-            return None;
-        }
-        let sent = self.sent[heartbeat.echo as usize % SENT_RING];
+        let sent = self.sent_with(heartbeat.echo)?;
         Some(Echo { sent_ms: sent.at_ms, stalled_ms: self.stalled_ms - sent.stalled_ms })
     }
 

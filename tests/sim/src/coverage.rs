@@ -61,6 +61,7 @@ kinds! {
     "leave called off" = Event::IntendToLeave(false),
     "leave" = Event::Leave,
     "large frames" = Event::MissesLargeFrames(_),
+    "lock network" = Event::OffLockNetwork(_),
     "packets pass" = Event::Packets(Packets::Pass),
     "packets unsent" = Event::Packets(Packets::Unsent),
     "packets blocked" = Event::Packets(Packets::Blocked),

@@ -113,6 +113,76 @@ pub(super) fn s7_mount_waits_for_the_eviction_of_one_end() {
     assert_eq!(world.counters.unlinked_starts, 0);
 }
 
+/// The coordinator cannot know of the break yet. In turn, each node is the one that mounts.
+pub(super) fn s7_mount_just_after_a_break_starts_nothing_across_it() {
+    let (mut healthy, leader, others) = all_in(Options { lockspaces: 1, ..shipped(4) });
+    healthy.settle();
+    let extra = LockspaceName::new("extra").unwrap();
+    let all = [leader, others[0], others[1], others[2]];
+    for (last, after_ms) in all.into_iter().flat_map(|last| [300, 1_500, 3_100].map(|ms| (last, ms))) {
+        let mut world = healthy.clone();
+        let first: NodeSet = all.into_iter().filter(|node| *node != last).collect();
+        first.iter().for_each(|node| world.mount(node, extra));
+        reach(&mut world, "three have mounted it", |world| {
+            first.iter().all(|it| world.runs_lockspace(it, extra, first))
+        });
+        world.cut(&others[1..2], &others[2..], true);
+        wait(&mut world, after_ms * MS);
+        world.mount(last, extra);
+        let rest: NodeSet = all[..3].iter().copied().collect();
+        reach(&mut world, "the rest run it", |world| rest.iter().all(|it| world.runs_lockspace(it, extra, rest)));
+        assert_eq!(world.counters.unlinked_starts, 0, "{last} has mounted after {after_ms} ms");
+    }
+}
+
+/// The newcomer hears a member, which has just stopped hearing it.
+pub(super) fn s7_mount_just_after_a_break_of_one_way_starts_nothing_across_it() {
+    let (mut world, leader, others) = all_in(Options { lockspaces: 1, ..shipped(3) });
+    world.settle();
+    let (extra, rest): (_, NodeSet) = (LockspaceName::new("extra").unwrap(), [leader, others[0]].into_iter().collect());
+    rest.iter().for_each(|node| world.mount(node, extra));
+    reach(&mut world, "two have mounted it", |world| rest.iter().all(|it| world.runs_lockspace(it, extra, rest)));
+    world.cut_one_way(others[1], others[0], true);
+    wait(&mut world, 500 * MS);
+    world.mount(others[1], extra);
+    wait(&mut world, 20 * S);
+    assert_eq!(world.counters.unlinked_starts, 0);
+}
+
+/// A member that is paused, and does not have the lockspace, delays a mount. It must stop nobody's lockspace.
+pub(super) fn s7_paused_bystander_stops_no_lockspace() {
+    let (mut world, leader, others) = all_in(shipped(4));
+    let (extra, rest): (_, NodeSet) = (LockspaceName::new("extra").unwrap(), [leader, others[0]].into_iter().collect());
+    let runs = |world: &World, members: NodeSet| members.iter().all(|it| world.runs_lockspace(it, extra, members));
+    rest.iter().for_each(|node| world.mount(node, extra));
+    reach(&mut world, "two have mounted it", |world| runs(world, rest));
+    world.expect_pause(others[2], 60 * S);
+    wait(&mut world, S);
+    world.pause(others[2], true);
+    wait(&mut world, S);
+    world.mount(others[1], extra);
+    assert!(!world.run_until(10 * S, |world| !runs(world, rest)));
+    world.resume(others[2]);
+    reach(&mut world, "the third has mounted it", |world| runs(world, rest.union(NodeSet::of(others[1]))));
+}
+
+/// A node that hears the others only on the second network must not stop their lockspace by its mount.
+pub(super) fn s7_mount_waits_for_the_first_network() {
+    let (mut world, leader, others) = all_in(shipped(3));
+    let (extra, cut_off) = (LockspaceName::new("extra").unwrap(), others[1]);
+    let (rest, all): (NodeSet, _) = ([leader, others[0]].into_iter().collect(), set(&[1, 2, 3]));
+    rest.iter().for_each(|node| world.mount(node, extra));
+    let runs = |world: &World, members: NodeSet| members.iter().all(|it| world.runs_lockspace(it, extra, members));
+    reach(&mut world, "two have mounted it", |world| runs(world, rest));
+    world.set_off_lock_network(cut_off, true);
+    wait(&mut world, S);
+    world.mount(cut_off, extra);
+    wait(&mut world, 10 * S);
+    assert!(runs(&world, rest));
+    world.set_off_lock_network(cut_off, false);
+    reach(&mut world, "all have mounted it", |world| runs(world, all));
+}
+
 /// `--is-off` is refused for such a node. Here no slot shows that it runs.
 pub(super) fn s7_node_behind_a_broken_link_counts_as_running() {
     let (mut world, _, others) = all_in(Options { qdisk: false, ..shipped(3) });

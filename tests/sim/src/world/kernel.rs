@@ -36,6 +36,9 @@ impl World {
         }
         // An unmount decides whether a stall or a broken link costs a node, which the judges have to know beforehand.
         let may_unmount = self.faults_on && !matches!(self.options.accident, Some(Accident::Command | Accident::Link));
+        // The time serves as the dice, so that the draws of each seed stay the same.
+        let may_fail = self.faults_on && self.options.accident.is_none() && self.options.networks > 1;
+        self.set_off_lock_network(super::node_id(node), may_fail && next.is_multiple_of(61));
         for name in self.lockspace_names() {
             let (dice, received) = (self.locks_rng.below(10), self.locks_rng.below(20) > 0);
             let instance = self.ticket();
@@ -58,6 +61,15 @@ impl World {
             if received {
                 self.give(node, boot, input);
             }
+        }
+    }
+
+    /// The agent finds that it hears the others only on the second network, or on both again.
+    pub(crate) fn set_off_lock_network(&mut self, node: NodeId, is_off: bool) {
+        let machine = &mut self.machines[node.index()];
+        let boot = machine.boot;
+        if std::mem::replace(&mut machine.kernel.is_off_network, is_off) != is_off {
+            self.give(node.index(), boot, Input::OffLockNetwork(is_off));
         }
     }
 

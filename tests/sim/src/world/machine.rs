@@ -37,6 +37,7 @@ pub(super) enum Input {
     WritesGivenUp(u8),
     Reads(Reads),
     MissesLargeFrames(bool),
+    OffLockNetwork(bool),
     Packets(Packets),
     Score(Score),
     Uplink(Uplink),
@@ -201,6 +202,8 @@ pub(super) struct Kernel {
     pub lockspaces: BTreeMap<LockspaceName, Lockspace>,
     /// The incarnations to which the DLM has connections.
     pub connected: BTreeSet<IncarnationId>,
+    /// The last `Input::OffLockNetwork`.
+    pub is_off_network: bool,
 }
 
 /// A lockspace in one kernel.

@@ -107,6 +107,7 @@ impl World {
             Input::IntendToLeave(intends) => Event::IntendToLeave(*intends),
             Input::Packets(packets) => Event::Packets(*packets),
             Input::MissesLargeFrames(misses) => Event::MissesLargeFrames(*misses),
+            Input::OffLockNetwork(is_off) => Event::OffLockNetwork(*is_off),
             Input::Leave => Event::Leave,
             Input::ConfirmOff(victim) => Event::ConfirmOff(*victim),
             Input::ExpectPause(ms) => Event::ExpectPause(*ms),
