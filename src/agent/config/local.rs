@@ -15,6 +15,8 @@ pub struct Local {
     pub next_secrets: Option<NextSecrets>,
     /// See `Sessions::has_capitals`.
     pub has_capitals: bool,
+    /// quorate 0.2 has been installed over this agent, and starts next.
+    pub has_old_package: bool,
     /// The nodes whose agents were last heard to read format 3.
     new_nodes: NodeSet,
     /// For each data disk, a checksum of the WWID on which this agent has registered; 0 if that is not known.
@@ -27,8 +29,13 @@ fn checksum(wwid: &str) -> u32 {
 
 impl Local {
     /// Nothing is known yet.
-    pub const UNKNOWN: Local =
-        Local { next_secrets: None, has_capitals: false, new_nodes: NodeSet::EMPTY, wwids: [0; _] };
+    pub const UNKNOWN: Local = Local {
+        next_secrets: None,
+        has_capitals: false,
+        has_old_package: false,
+        new_nodes: NodeSet::EMPTY,
+        wwids: [0; _],
+    };
 
     /// Takes the version of each node's agent.
     pub fn note_versions(&mut self, versions: &[(NodeId, Version)]) {
@@ -55,6 +62,17 @@ impl Local {
             "cluster.format: {name} may run quorate 0.2, which cannot read format 3; upgrade {name}, or if it is off, \
              add `--is-off {name}`"
         )))
+    }
+
+    /// Refuses to begin a format that this node's next agent could not read.
+    pub fn keeps_format_readable(&self, running: &Cluster, next: &Cluster) -> Result<(), Refusal> {
+        if self.has_old_package && next.format > running.format {
+            return Err(because(
+                "cluster.format: quorate 0.2 is installed on this node, and cannot read format 3; first finish the \
+                 `quorate cluster upgrade` that has installed it, or upgrade again",
+            ));
+        }
+        Ok(())
     }
 
     /// Refuses `fencing.evidence` if no login could end this node's sessions. Rule E6.
@@ -96,5 +114,16 @@ mod tests {
         assert_eq!(local.may_begin_format(&running, &next, "2,my-vm3"), Ok(()));
         assert_eq!(local.may_begin_format(&running, &running, ""), Ok(()));
         assert_eq!(local.may_begin_format(&next, &next, ""), Ok(()));
+    }
+
+    #[test]
+    fn format_3_does_not_begin_beside_an_unfinished_downgrade() {
+        let plan = Loopback { name: "a", id: 1, nodes: 3, first_port: 9000, key: [7; 32], data: "d", qdisk: None };
+        let next = plan.cluster().unwrap();
+        let running = Cluster { format: Format::Two, ..next.clone() };
+        assert_eq!(Local::UNKNOWN.keeps_format_readable(&running, &next), Ok(()));
+        let local = Local { has_old_package: true, ..Local::UNKNOWN };
+        assert!(local.keeps_format_readable(&running, &next).unwrap_err().contains("0.2 is installed"));
+        assert_eq!(local.keeps_format_readable(&running, &running), Ok(()));
     }
 }

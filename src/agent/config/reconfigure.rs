@@ -242,6 +242,7 @@ impl Configs {
         if node.followed().is_some() && !is_agreed {
             change::step(running, cluster).map_err(because)?;
             self.local.keeps_disks(running, cluster)?;
+            self.local.keeps_format_readable(running, cluster)?;
         }
         if !node.may_stage(&settings) {
             return Err(because("another configuration is already being agreed on; try again when it is active"));

@@ -34,6 +34,7 @@ use crate::base::{Key, Version};
 use crate::cluster::Settings;
 use crate::cluster::leaving::Leaving;
 use crate::cluster::services::Setback;
+use crate::config::Format;
 use crate::drv::os::process;
 use crate::health::{Onsets, Severity, Subjects, Troubles};
 use crate::trial::call;
@@ -240,6 +241,7 @@ impl Desk<'_> {
             }
             SocketQuery::Installed(version) => {
                 self.notes.installed = Some(Version::written(version));
+                self.configs.local.has_old_package = !Format::Three.is_read_by(version);
                 let due = format_args!(
                     "the agent runs version {VERSION} until it is restarted; see `quorate cluster --help`"
                 );
