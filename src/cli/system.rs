@@ -7,6 +7,7 @@ use argh::{ArgsInfo, FromArgs};
 use super::term::finish;
 use crate::api::{Client, Exit, Failure, Reply, State};
 use crate::ui::input::query::SocketQuery;
+use crate::ui::reply::STOP_REFUSED;
 
 /// Polling interval.
 const EVERY: Duration = Duration::from_millis(100);
@@ -42,6 +43,9 @@ struct Up {
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "down")]
 struct Down {
+    /// give up with exit code 1 if a service could not release its storage, and keep that service running
+    #[argh(switch)]
+    if_harmless: bool,
     /// the agent's socket, if several agents are running
     #[argh(option)]
     socket: Option<String>,
@@ -63,10 +67,12 @@ impl SystemCommand {
             Subcommand::Up(Up { socket }) => {
                 let agent = Client::new(socket.as_deref());
                 // The initramfs may have an older agent. That is no reason to run no services.
-                announce(agent, &SocketQuery::SystemUp).inspect(|_| _ = tell_version(agent))
+                announce(agent, &SocketQuery::SystemUp, false).inspect(|_| _ = tell_version(agent))
             }
             Subcommand::Upgraded(Upgraded { socket }) => tell_version(Client::new(socket.as_deref())),
-            Subcommand::Down(Down { socket }) => announce(Client::new(socket.as_deref()), &SocketQuery::SystemDown),
+            Subcommand::Down(Down { if_harmless, socket }) => {
+                announce(Client::new(socket.as_deref()), &SocketQuery::SystemDown, *if_harmless)
+            }
         };
         finish("quorate system", result)
     }
@@ -77,12 +83,16 @@ fn tell_version(agent: Client<'_>) -> Result<Exit, Failure> {
     if reply.state == State::Done { Ok(Exit::Ok) } else { Err((Exit::No, reply.text)) }
 }
 
-fn announce(agent: Client<'_>, query: &SocketQuery<'_>) -> Result<Exit, Failure> {
+fn announce(agent: Client<'_>, query: &SocketQuery<'_>, if_harmless: bool) -> Result<Exit, Failure> {
     let mut unanswered = 0;
     loop {
         match agent.query(query) {
             Ok::<Reply, _>(Reply { state, text, .. }) => match state {
                 State::Done => return Ok(Exit::Ok),
+                State::Waiting if if_harmless && text.trim() == STOP_REFUSED => {
+                    announce(agent, &SocketQuery::SystemUp, false)?;
+                    return Err((Exit::No, text));
+                }
                 State::Waiting => std::thread::sleep(EVERY),
                 State::Failed => return Err((Exit::Timeout, text)),
             },

@@ -109,6 +109,10 @@ fn foresee(resource: &dyn Resource, cx: &Context<'_>) -> Result<(), Fault> {
 
 /// Rule S17: looks for a reason why a stop would fail.
 fn foresee_stop(resource: &dyn Resource, cx: &Context<'_>) -> Result<(), Fault> {
+    // Only systemd can tell a shutdown from a stop of quorate, which can be called off.
+    if cx.task.shutting_down && (!unit::has_systemd() || unit::is_shutting_down(cx)) {
+        return Ok(());
+    }
     match &cx.task.kind {
         Kind::Lvm(group) => obstacles::of_group(group, cx),
         _ => resource.mounted_on(cx).map_or(Ok(()), |directory| obstacles::of_file_system(&directory, cx)),

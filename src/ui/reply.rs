@@ -32,3 +32,6 @@ pub fn with_value(
 pub fn outcome(state: State, text: impl Display, out: &mut dyn Write) -> Outcome {
     write!(out, "{text}").map(|()| state)
 }
+
+/// The answer to `system down` while a service runs on, because it could not release its storage.
+pub const STOP_REFUSED: &str = "a service's storage is kept in use; see `quorate events`";

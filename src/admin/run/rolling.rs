@@ -25,7 +25,8 @@ pub(crate) const TIMEOUT_S: u64 = 900;
 /// The delay lets the command return first.
 const REBOOT: &str = "systemd-run --on-active=1 --timer-property=AccuracySec=1ms systemctl reboot";
 /// systemd starts the units again that it stops for this. The wait is for the next command, if this one is interrupted.
-const RESTART: &str = "systemctl restart quorate.service || { echo '`journalctl -u quorate` there shows why'; exit 1; }
+const RESTART: &str = "systemctl restart quorate.service ||
+{ echo '`journalctl -u quorate -u quorate-services` there shows why'; exit 1; }
 quorate wait --mounted --timeout 120 || true";
 /// Prints the mount points of cluster file systems. The agent knows only those that /etc/fstab has.
 const MOUNTS: &str = "findmnt --noheadings --list --types gfs2,ocfs2 --output TARGET || true";

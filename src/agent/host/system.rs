@@ -7,7 +7,7 @@ use crate::api::State;
 use crate::cluster::event::System;
 use crate::drv::os::{process, root};
 use crate::resource::unit;
-use crate::ui::reply::{Outcome, outcome};
+use crate::ui::reply::{Outcome, STOP_REFUSED, outcome};
 
 /// Time that `system down` gives the cluster to record the stops, in addition to the time for the stops themselves.
 const RECORD_MS: u64 = 10_000;
@@ -58,13 +58,14 @@ impl Host {
     }
 
     /// Carries out `system down`, which the client repeats while it is `Waiting`.
-    pub fn down(&mut self, now_ms: u64, stopped: bool, stop_ms: u64, out: &mut dyn Write) -> Outcome {
+    pub fn down(&mut self, now_ms: u64, stopped: bool, is_refused: bool, stop_ms: u64, out: &mut dyn Write) -> Outcome {
         let since_ms = if let Host::Down(since_ms) = *self { since_ms } else { now_ms };
         *self = Host::Down(since_ms);
         if stopped {
             return Ok(State::Done);
         }
         let state = if now_ms - since_ms < stop_ms + RECORD_MS { State::Waiting } else { State::Failed };
-        outcome(state, "a service has not stopped; see `quorate service list`", out)
+        let why = if is_refused { STOP_REFUSED } else { "a service has not stopped; see `quorate service list`" };
+        outcome(state, why, out)
     }
 }

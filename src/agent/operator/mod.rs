@@ -257,7 +257,8 @@ impl Desk<'_> {
                 // systemd ends a container only after this answer, so a stop must not wait for one.
                 let stop_ms = if node.services_are_kept_busy() { 0 } else { node.services_stop_ms() };
                 let stopped = node.services_are_stopped() && self.source.guards.have_dropped_claims();
-                return reply::plain(out, |text| self.host.down(now_ms, stopped, stop_ms, text));
+                let is_refused = node.has_refused_a_stop();
+                return reply::plain(out, |text| self.host.down(now_ms, stopped, is_refused, stop_ms, text));
             }
             query => {
                 self.orders.stores_config |= query == SocketQuery::ConfigStore;

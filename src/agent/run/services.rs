@@ -51,7 +51,7 @@ impl Agent {
         let has_lease = clock::boottime_ms() < self.node.service_lease_ms();
         let may_be_reset =
             self.node.service_overview().is_some_and(|it| it.reset_candidates().contains(self.node.id()));
-        !may_stay || !has_lease || may_be_reset || matches!(self.host, Host::Down(_))
+        !may_stay || !has_lease || may_be_reset
     }
 
     /// Tells the core whether it may run services, and begins operations. Comes last in a turn, because every step may

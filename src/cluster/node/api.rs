@@ -286,6 +286,13 @@ impl Node {
         self.services.held().all(|report| report.state == State::Stuck && is_busy(report))
     }
 
+    /// Rule S17: true while a service goes on running because its stop was refused.
+    pub fn has_refused_a_stop(&self) -> bool {
+        let is_refused = |report: ServiceReport| report.failure.is_some_and(|it| it.fault == Fault::STOP_REFUSED);
+        let is_untouched = |report: ServiceReport| report.state == State::Stuck && report.was_well && !report.busy;
+        self.services.held().any(|report| is_untouched(report) && is_refused(report))
+    }
+
     /// Does the router of the clients' network answer a peer? Heuristics take the place of the router in its flags.
     pub fn peer_hears_router(&self) -> bool {
         // A node that has just started has tested nothing yet.
