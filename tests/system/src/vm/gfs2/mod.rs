@@ -1,6 +1,6 @@
 //! GFS2 on the cluster, with the agent in place of dlm_controld. The trials inject faults at various moments, and check
-//! that journals are replayed, work continues, and every acknowledged record exists. All trials but that of LVM share
-//! one boot. Each begins and ends with all nodes in one view, and all of them working on the file system.
+//! that journals are replayed, work continues, and every acknowledged record exists. Most trials share one
+//! boot. Each begins and ends with all nodes in one view, and all of them working on the file system.
 
 mod bench;
 mod by_hand;
@@ -15,6 +15,7 @@ mod moments;
 mod outside;
 mod reconfigure;
 mod stage;
+mod upgrade;
 mod withdraw;
 mod workload;
 
@@ -81,11 +82,12 @@ const TRIALS: [Trial; 22] = [
     Trial { name: "config", what: "the configuration changes while all nodes are working", run: reconfigure::run },
 ];
 
-/// This trial has its own disks and its own boot.
+/// These trials have their own disks and their own boots.
 const LVM: &str = "lvm";
+const UPGRADE: &str = "upgrade";
 
 pub fn names() -> Vec<&'static str> {
-    TRIALS.iter().map(|trial| trial.name).chain([LVM]).collect()
+    TRIALS.iter().map(|trial| trial.name).chain([LVM, UPGRADE]).collect()
 }
 
 /// Runs the chosen trials.
@@ -96,6 +98,9 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     }
     if run.wants(LVM) {
         story.trial(LVM, |story| lvm::run(run, story));
+    }
+    if run.wants(UPGRADE) {
+        story.trial(UPGRADE, |story| upgrade::run(run, story));
     }
     Ok(())
 }
