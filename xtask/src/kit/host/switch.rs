@@ -42,6 +42,7 @@ impl Switch<'_> {
         // QEMU wants addresses for its DNS and DHCP. No node can have these two.
         let (network, broadcast) = (gateway & mask, gateway | !mask);
         let [outer, inner] = router_cable(gateway)?;
+        let [sink, _drain] = dead_end()?;
         let ends = [
             format!(
                 "user,id=router,restrict=on,ipv6=off,net={network}/{prefix},host={gateway},dns={network},\
@@ -49,6 +50,8 @@ impl Switch<'_> {
             ),
             format!("dgram,id=outer,local.type=fd,local.str={}", outer.as_raw_fd()),
             format!("dgram,id=inner,local.type=fd,local.str={}", inner.as_raw_fd()),
+            format!("dgram,id=sink,local.type=fd,local.str={}", sink.as_raw_fd()),
+            "hubport,id=to-sink,hubid=0,netdev=sink".into(),
             "hubport,id=to-outer,hubid=0,netdev=outer".into(),
             "hubport,id=to-inner,hubid=1,netdev=inner".into(),
             "hubport,id=to-router,hubid=1,netdev=router".into(),
@@ -113,9 +116,7 @@ fn router_cable(gateway: Ipv4Addr) -> Result<[Socket; 2]> {
     let load_16_bits = |at| SockFilter::new(0x28, 0, 0, at);
     let load_32_bits = |at| SockFilter::new(0x20, 0, 0, at);
     let jump_if_equal = |value, then, otherwise| SockFilter::new(0x15, then, otherwise, value);
-    let pass_bytes = |count| SockFilter::new(0x06, 0, 0, count);
-    let (outer, inner) = Socket::pair(Domain::UNIX, Type::DGRAM, None)?;
-    inner.attach_filter(&[
+    filtered_pair(&[
         load_16_bits(ETHERTYPE_AT),
         jump_if_equal(ARP, 4, 0),
         load_16_bits(0),
@@ -124,7 +125,23 @@ fn router_cable(gateway: Ipv4Addr) -> Result<[Socket; 2]> {
         jump_if_equal(gateway.to_bits(), 0, 1),
         pass_bytes(u32::MAX),
         pass_bytes(0),
-    ])?;
+    ])
+}
+
+/// Two such sockets, of which the second receives nothing.
+///
+/// If a frame of the router finds no port that takes it, as before the first node has booted, QEMU never reads another.
+fn dead_end() -> Result<[Socket; 2]> {
+    filtered_pair(&[pass_bytes(0)])
+}
+
+fn pass_bytes(count: u32) -> SockFilter {
+    SockFilter::new(0x06, 0, 0, count)
+}
+
+fn filtered_pair(filter: &[SockFilter]) -> Result<[Socket; 2]> {
+    let (outer, inner) = Socket::pair(Domain::UNIX, Type::DGRAM, None)?;
+    inner.attach_filter(filter)?;
     outer.set_cloexec(false)?;
     inner.set_cloexec(false)?;
     Ok([outer, inner])
