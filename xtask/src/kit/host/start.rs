@@ -108,10 +108,15 @@ impl Site {
     }
 
     /// Shuts the nodes down in order, and then the storage and the switch. Only `may_cut` cuts the power of a node.
-    pub fn stop(&self, may_cut: bool) -> Result<()> {
+    pub fn stop(&mut self, may_cut: bool) -> Result<()> {
         if let Some(name) = self.nodes_with(Power::Paused)?.first() {
             ensure!(may_cut, "{name} is paused and cannot shut down; {FORCE}");
             self.power_off_paused()?;
+        }
+        // An unmount would wait for the disks.
+        let lacks_storage = matches!(self.hypervisor.power(storage::NAME)?, Power::Off | Power::Paused);
+        if lacks_storage && !may_cut && !self.nodes_with(Power::On)?.is_empty() {
+            self.start_storage()?;
         }
         // One by one, because a node leaves with the consent of the others. The first one usually has the services.
         for name in self.names().iter().rev() {

@@ -154,7 +154,7 @@ impl Verb {
             }),
             Self::Update(Update { folder }) => alone(&folder, || Site::open(&folder)?.update()),
             Self::Check(Check { folder }) => alone(&folder, || Site::open(&folder)?.check()),
-            Self::Stop(Stop { folder, force }) => if_made(&folder, |site| site.stop(force)),
+            Self::Stop(Stop { folder, force }) => if_made(&folder, |mut site| site.stop(force)),
             Self::Remove(Remove { folder, yes }) => if_made(&folder, |site| site.remove(yes)),
         }
     }
