@@ -1220,10 +1220,22 @@ function Send-Configuration([string]$Name, [string[]]$Gone) {
         if (-not $said.EndsWith('confirm: ')) { throw "$Name has refused the configuration:`n$said" }
         Send-Text $line "yes`r"
         Write-Host ((Read-Until $line (Get-Prompt $line)) -replace '\A.*\n|\n.*\z')
+        $said = Read-Within $line "(?s) refused: .*$(Get-Prompt $line)|Now running configuration" 5
+        if ($said -match '/etc/quorate/') { $said += "`nBring that file to the VMs with an update of its own first." }
+        if ($said -match ' refused: ') { throw "$Name has refused the configuration:`n$said" }
     }
     Wait-Until "configuration $($Kit.version) to be active" {
         (Get-Json $Name 'config status').active.version -eq $Kit.version
     }
+}
+
+# A failover may be under way.
+function Test-PageReturns {
+    $clock = [Diagnostics.Stopwatch]::StartNew()
+    Wait-Until 'the page' { (Test-Page "http://$($Kit.web)/") -or $clock.Elapsed.TotalSeconds -gt 60 }
+    if ($clock.Elapsed.TotalSeconds -le 60) { return $true }
+    Write-Wrapped 'The page is down, so it cannot test the new image.'
+    $false
 }
 
 # Lets a node with the new image serve the page. False if the cluster does not let it try.
@@ -1261,6 +1273,7 @@ function Invoke-Update {
     if (-not $kept) { throw 'The kit has none of the running nodes. Replace nodes a few at a time.' }
     Start-Nodes $kept
     Wait-Mounted $kept
+    $wasServed = $Kit.web -and (Test-Page "http://$($Kit.web)/")
     Stop-Nodes $gone
     Send-Configuration $kept[0] $gone
     $gone | ForEach-Object { Remove-Node $_ }
@@ -1269,9 +1282,13 @@ function Invoke-Update {
     $Kit.nodes | ForEach-Object { Initialize-Node $_ }
     Start-Nodes @(Get-KeptNodes)
     Wait-Mounted @(Get-KeptNodes | Where-Object { $outdated -notcontains $_ })
-    $isProofDue = $Kit.web -and (Test-Page "http://$($Kit.web)/")
+    $isProofDue = $Kit.web -and $outdated -and ($wasServed -or (Test-PageReturns))
     if ($isProofDue) {
-        $owners = @((Get-Json $kept[0] 'service list').services | ForEach-Object { $_.owner })
+        $services = @((Get-Json $kept[0] 'service list').services)
+        if ($services | Where-Object { $_.name -eq 'web' -and $_.tainted -and $outdated -contains $_.owner }) {
+            throw 'The page cannot move until the disks have worked for ten minutes. Run the update again then.'
+        }
+        $owners = @($services | ForEach-Object { $_.owner })
         # The node that serves keeps its image until another one has proven the new one.
         $idle = @($outdated | Where-Object { $owners -notcontains $_ })
         $outdated = $idle + @($outdated | Where-Object { $idle -notcontains $_ })
@@ -1317,6 +1334,11 @@ function Invoke-Check {
             $unmounted += $name
         }
         Invoke-Shell $first "device=$(-join $device)`n$FsckScript" -Stream
+        foreach ($name in $names) {
+            if ((Invoke-Shell $name "mountpoint -q $directory").Status -ne 0) { continue }
+            $unmounted = @($unmounted | Where-Object { $_ -ne $name })
+            throw "$name has mounted during the check, so the result means nothing. Run it again."
+        }
     } finally {
         foreach ($name in $unmounted) {
             Write-Wrapped "Mounting $($Kit.directory) on $name"

@@ -59,6 +59,9 @@ impl Site {
         at_once(&self.names(), |name| self.run(name, &unmount).map(drop)).context("nothing was checked")?;
         let fsck = format!("fsck.gfs2 -n /dev/$(ls {}/block)", data_device());
         let ran = self.console(first)?.run_showing(&fsck, Duration::MAX, &mut |line| say(line))?;
+        let is_unmounted = format!("! mountpoint -q {}", quote(&self.manifest.directory));
+        at_once(&self.names(), |name| self.run(name, &is_unmounted).map(drop))
+            .context("a node may have mounted during the check, so the result means nothing; run it again")?;
         if ran.status != 0 {
             bail!("fsck.gfs2 has ended with status {}; it has changed nothing", ran.status);
         }

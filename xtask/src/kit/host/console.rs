@@ -152,7 +152,12 @@ impl Console {
         self.serial.send(&format!("{base64}.\r"))?;
         self.confirm(&["Paste again"])?;
         // A new password may lock the console.
-        self.expect(&[&self.prompt.clone(), PASSWORD], BOOT_WITHIN).map(drop)
+        self.expect(&[&self.prompt.clone(), PASSWORD], BOOT_WITHIN)?;
+        if let Some((0, _)) = self.serial.read_to(&[" refused: ", "Now running configuration"], 5 * GLANCE_WITHIN)? {
+            self.serial.read_to(&[&self.prompt], GLANCE_WITHIN)?;
+            bail!("{} refuses:\n{}", self.name, self.serial.tail());
+        }
+        Ok(())
     }
 
     /// Runs a command in the root shell, passes each line of its output to `show`, and returns to the prompt.

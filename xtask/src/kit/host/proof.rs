@@ -43,17 +43,41 @@ impl Site {
         self.record.web_port.is_some_and(|port| (0..ATTEMPTS).any(|_| web::fetch(port).is_ok()))
     }
 
-    /// The cluster has the kit's configuration, in which there is a page.
-    pub(super) fn plan_proof(&self) -> Result<Proof> {
+    /// The cluster has the kit's configuration, in which there is a page. `None` if the page is down anyway.
+    pub(super) fn plan_proof(&self, was_served: bool) -> Result<Option<Proof>> {
         let (_, cluster) = Found::in_folder(&self.folder)?.built.context("the kit has no configuration")?;
-        let owner = self.page_service(self.names().first().context("the kit has no nodes")?)?.owner;
-        Ok(Proof { allowed: allowed_nodes(&cluster), owner })
+        let first = &self.names().into_iter().next().context("the kit has no nodes")?;
+        // A failover may be under way.
+        let is_served = || wait_for("the page", SERVES_WITHIN, || Ok(self.serves_page())).is_ok();
+        if !was_served && (self.is_page_stopped()? || !is_served()) {
+            say("The page is down, so it cannot test the new image.");
+            return Ok(None);
+        }
+        let Service { owner, tainted, obstacles, .. } = self.page_service(first)?;
+        let mut allowed = allowed_nodes(&cluster);
+        let is_held =
+            |(name, id): &(String, u8)| owner.as_ref() == Some(name) && tainted.contains(id) && !self.is_renewed(name);
+        ensure!(
+            allowed.len() == 1 || !allowed.iter().any(is_held),
+            "the page cannot move until the disks have worked for ten minutes; run `cargo xtask kit update` again then"
+        );
+        allowed.retain(|(_, id)| !obstacles.iter().any(|it| it.kind == "drained" && it.nodes.contains(id)));
+        Ok(Some(Proof { allowed, owner }))
+    }
+
+    /// Whether an admin has stopped the page's service.
+    pub(super) fn is_page_stopped(&self) -> Result<bool> {
+        let services = self.services(self.names().first().context("the kit has no nodes")?)?;
+        Ok(services.iter().any(|service| service.name == SERVICE && !service.enabled))
+    }
+
+    fn is_renewed(&self, name: &str) -> bool {
+        self.manifest.nodes.iter().any(|node| node.name == name && self.is_current(node))
     }
 
     /// Lets a node with the new image serve the page. False if none of them may run it.
     pub(super) fn prove(&self, proof: &Proof) -> Result<bool> {
-        let is_renewed = |name: &str| self.manifest.nodes.iter().any(|node| node.name == name && self.is_current(node));
-        let renewed: Vec<_> = proof.allowed.iter().filter(|(name, _)| is_renewed(name)).collect();
+        let renewed: Vec<_> = proof.allowed.iter().filter(|(name, _)| self.is_renewed(name)).collect();
         let Some(first) = renewed.first() else { return Ok(false) };
         let owner = self.page_service(&first.0)?.owner;
         let (name, id) = renewed.iter().find(|(name, _)| owner.as_ref() == Some(name)).unwrap_or(first);

@@ -19,6 +19,8 @@ pub struct Service {
     /// No admin has stopped it.
     pub enabled: bool,
     pub owner: Option<String>,
+    /// The nodes that may not give it away yet, after a disk fault.
+    pub tainted: Vec<u8>,
     pub obstacles: Vec<Obstacle>,
 }
 
@@ -26,6 +28,7 @@ pub struct Service {
 #[derive(Deserialize)]
 pub struct Obstacle {
     pub nodes: Vec<u8>,
+    pub kind: String,
 }
 
 impl Site {

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use fs_err as fs;
 
 use super::console::{ANSWER_WITHIN, BOOT_WITHIN};
@@ -20,6 +20,17 @@ pub(super) fn data_device() -> String {
     format!("/sys/class/scsi_device/*:{}/device", LUNS[0].1)
 }
 
+/// The agent's own advice is for an installed system.
+fn with_advice(refusal: anyhow::Error) -> anyhow::Error {
+    if !refusal.to_string().contains("/etc/quorate/") {
+        return refusal;
+    }
+    anyhow!(
+        "{refusal:#}\nThe running VMs need that file first. Put it below files/, take the new resource out of \
+         cluster.toml, and run `cargo xtask kit` and `cargo xtask kit update`. Then add the resource again."
+    )
+}
+
 impl Site {
     /// On a running cluster, only one node is away at a time.
     pub fn update(&mut self) -> Result<()> {
@@ -32,7 +43,8 @@ impl Site {
         let is_running = self.nodes_with(Power::Off)? != self.names();
         let mut removed = self.names();
         removed.retain(|name| self.manifest.nodes.iter().all(|node| node.name != *name));
-        let keeps_page = is_running && self.manifest.web.is_some() && self.serves_page();
+        let has_work = self.is_outdated()?;
+        let was_served = is_running && self.serves_page();
         if is_running {
             self.bring_up()?;
             self.restore_after_check()?;
@@ -43,13 +55,17 @@ impl Site {
         if is_running {
             self.grow_file_system()?;
         }
-        self.renew_all(is_running, keeps_page)?;
+        self.renew_all(is_running, was_served)?;
         self.record.set_configured(&self.manifest);
         self.save()?;
-        if is_running {
+        if is_running && !self.is_page_stopped()? {
             self.wait_serving()?;
         }
-        say("The VMs are up to date.");
+        if has_work {
+            say("The VMs are up to date.");
+        } else {
+            say("The VMs have the last build already. After an edit, run `cargo xtask kit` first.");
+        }
         Ok(())
     }
 
@@ -75,7 +91,7 @@ impl Site {
         if console.run(&has_version, ANSWER_WITHIN)?.status != 0 {
             say(format_args!("Applying version {version} of the configuration."));
             let text = process::text(Command::new("base64").arg(self.folder.join(manifest::CONFIG)))?;
-            console.apply(&text, &removed.iter().map(String::as_str).collect::<Vec<_>>())?;
+            console.apply(&text, &removed.iter().map(String::as_str).collect::<Vec<_>>()).map_err(with_advice)?;
             let answer = console.serial.tail();
             let is_applied = || {
                 console.reach_prompt()?;
@@ -97,11 +113,12 @@ impl Site {
         place::remove_file(&self.place.file(name, "img"))
     }
 
-    /// With `keeps_page`, a node with the new image has to serve the page before the next old one goes down.
-    fn renew_all(&mut self, is_running: bool, keeps_page: bool) -> Result<()> {
+    /// If the cluster serves its page, a node with the new image has to do so before the next old one goes down.
+    fn renew_all(&mut self, is_running: bool, was_served: bool) -> Result<()> {
         let mut outdated = self.manifest.nodes.clone();
         outdated.retain(|node| !self.is_current(node));
-        let mut owed = (keeps_page && !outdated.is_empty()).then(|| self.plan_proof()).transpose()?;
+        let has_page = is_running && self.manifest.web.is_some();
+        let mut owed = if has_page && !outdated.is_empty() { self.plan_proof(was_served)? } else { None };
         // New nodes come first, and can then stand in for the others.
         outdated.sort_by_key(|node| (self.node(&node.name).is_ok(), owed.as_ref().map(|proof| proof.rank(&node.name))));
         for node in &outdated {

@@ -34,6 +34,8 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     kit.pass_test(story)?;
     story.step("a node is added", |_| add_node(kit, run.nodes + 1))?;
     story.step("a new image arrives node by node", |story| renew(story, kit))?;
+    story.step("a broken image stays on one node, although the page has just lost its own", |_| keep_broken(kit))?;
+    story.step("a service whose program the VMs lack is refused at once", |story| add_program(story, kit))?;
     story.step("the GFS2 grows", |story| grow(story, kit))?;
     story.step("it is checked, and the page returns", |_| {
         kit.command(&["check"], &[])?;
@@ -45,8 +47,8 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
         has_note(kit)
     })?;
     story.step("`stop` shuts everything down in order", |_| stop(kit))?;
-    story.step("`start` brings it back with its files", |_| {
-        kit.command(&["start"], &[])?;
+    story.step("`start` brings it back with its files, while a client already asks for the page", |_| {
+        kit.longest_gap(|| kit.command(&["start"], &[]))?;
         has_note(kit)
     })?;
     kit.remove(story)
@@ -104,6 +106,36 @@ fn renew(story: &mut Story, kit: &TrialKit) -> Result<()> {
     ensure!(gap < PAGE_GAP_MAX, "the page was away for {gap:?}");
     let site = kit.site()?;
     site.names().iter().try_for_each(|name| site.run(name, "grep second /edition").map(drop))
+}
+
+fn keep_broken(kit: &TrialKit) -> Result<()> {
+    let script = kit.folder.join("files/etc/quorate/programs/web");
+    let sound = fs::read_to_string(&script)?;
+    fs::write(&script, sound.replace("setsid httpd", "setsid htpd"))?;
+    kit.command(&[], &[])?;
+    let site = kit.site()?;
+    let has_address = |name: &String| site.run(name, "ip address | grep 192.168.77.10/").is_ok();
+    site.power_off(&[site.names().into_iter().find(has_address).context("no node has the page")?])?;
+    let refusal = kit.command(&["update"], &[]).err().context("the update has gone on")?.to_string();
+    ensure!(refusal.contains("does not serve the page"), "{refusal}");
+    kit.site()?.wait_serving()?;
+    fs::write(&script, sound)?;
+    kit.command(&[], &[])?;
+    kit.command(&["update"], &[])
+}
+
+fn add_program(story: &Story, kit: &TrialKit) -> Result<()> {
+    let (source, program) = (kit.folder.join("cluster.toml"), kit.folder.join("files/etc/quorate/programs/report"));
+    let service = "\n[[service]]\nname = 'report'\n\
+                   resource = [{ kind = 'program', program = '/etc/quorate/programs/report' }]\n";
+    fs::write(&program, "#!/bin/sh\n")?;
+    fs::write(&source, fs::read_to_string(&source)? + service)?;
+    kit.command(&[], &[])?;
+    let refusal = kit.command(&["update"], &[]).err().context("the update has gone on")?.to_string();
+    story.saw(&refusal);
+    ensure!(refusal.contains("need that file first"), "the refusal has no advice");
+    fs::write(&source, fs::read_to_string(&source)?.replace(service, ""))?;
+    Ok(fs::remove_file(program)?)
 }
 
 fn grow(story: &mut Story, kit: &TrialKit) -> Result<()> {
