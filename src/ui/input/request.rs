@@ -251,7 +251,7 @@ impl Request {
                 "This node is leaving; `status` shows the progress."
             }
             Request::Apply(_) => {
-                "Checking the configuration. The result is shown on the consoles and by `config status`."
+                "Checking the configuration. The consoles show a refusal, and `config status` the progress."
             }
             Request::Service(_) => "Accepted. `service list` shows the result.",
             Request::Reboot | Request::Poweroff => "Shutting down; `status` shows the progress.",
