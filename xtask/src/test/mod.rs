@@ -84,15 +84,17 @@ impl Test {
             return self.in_turn(&chosen.iter().collect::<Vec<_>>(), &Results(path.clone()));
         }
         fs::create_dir_all(paths::lab())?;
-        let results = Results(paths::lab().join(if self.full { "full.jsonl" } else { "test.jsonl" }));
+        // A choice of a test's cases must not pass for that test in a release.
+        let is_kept = self.full && std::env::var_os("ONLY").is_none();
+        let results = Results(paths::lab().join(if is_kept { "full.jsonl" } else { "test.jsonl" }));
         // A part of the full run adds to its results.
-        if !self.resume && (!self.full || self.names.is_empty()) {
+        if !self.resume && (!is_kept || self.names.is_empty()) {
             fs::write(&results.0, "")?;
         }
         if self.resume {
             results.adopt(&fs::read_to_string(paths::workspace().join(RESULTS))?)?;
         }
-        let write_table = || match self.full {
+        let write_table = || match is_kept {
             true => Ok(fs::write(paths::lab().join("full.md"), results.table(&choose(&all, &[], true)?)?.0)?),
             false => anyhow::Ok(()),
         };
