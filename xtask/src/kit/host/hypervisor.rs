@@ -139,14 +139,19 @@ pub fn firmware() -> Result<[PathBuf; 2]> {
     Ok([package.join(firmware.code), package.join(firmware.variables)])
 }
 
-/// A hypervisor with one node, anna, which has no console.
+/// A hypervisor with one node, anna, which has no console. The storage runs while anna does.
 #[cfg(test)]
 pub struct OneNode(pub Mutex<Power>);
 
 #[cfg(test)]
 impl Hypervisor for OneNode {
     fn power(&self, name: &str) -> Result<Power> {
-        Ok(if name == "anna" { *self.0.lock().unwrap() } else { Power::Off })
+        let anna = *self.0.lock().unwrap();
+        Ok(match name {
+            "anna" => anna,
+            super::storage::NAME if anna == Power::On => Power::On,
+            _ => Power::Off,
+        })
     }
 
     fn power_off(&self, name: &str) -> Result<()> {

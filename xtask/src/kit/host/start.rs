@@ -116,7 +116,7 @@ impl Site {
         // An unmount would wait for the disks.
         let lacks_storage = matches!(self.hypervisor.power(storage::NAME)?, Power::Off | Power::Paused);
         if lacks_storage && !may_cut && !self.nodes_with(Power::On)?.is_empty() {
-            self.start_storage()?;
+            self.start_storage().with_context(|| format!("no node can shut down without the storage; {FORCE}"))?;
         }
         // One by one, because a node leaves with the consent of the others. The first one usually has the services.
         for name in self.names().iter().rev() {
